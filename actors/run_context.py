@@ -19,10 +19,10 @@ from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
 from raft_ray.config.scope import Scope
-from raft_ray.distill.encoding import teacher_folder
 from raft_ray.documents.store import keep_copy
 from raft_ray.errors import ConfigError
 from raft_ray.models import source
+from raft_ray.models.locations import teacher_folder
 from raft_ray.planning.memory import check_engine_memory, check_memory, object_store_bytes
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked

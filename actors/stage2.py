@@ -33,13 +33,13 @@ from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config, SyncConfig, settings
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.config.usage import unused
-from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.questions import taught_table
 from raft_ray.evaluate.validation import ValidationSet, make_validation_set
 from raft_ray.models import load_chat, split
 from raft_ray.models.entailment import unload_nli_models
+from raft_ray.models.locations import teacher_folder
 from raft_ray.models.prompts import rows_digest
 from raft_ray.planning.memory import checkpoint_bytes, with_fitting_adapter
 from raft_ray.planning.parameter_counts import KnownCounts
@@ -47,9 +47,9 @@ from raft_ray.report.details import chosen_weights
 from raft_ray.report.model_card import write_card
 from raft_ray.runs.measured_rate import prepare_rate
 from raft_ray.runs.records import missing_steps, write_event
-from raft_ray.runs.stage_inputs import selection_inputs, training_inputs
 from raft_ray.runs.time_left import forecast
 from raft_ray.runs.trained import Trained
+from raft_ray.runs.training_inputs import selection_inputs, training_inputs
 from raft_ray.storage.files import writing
 from raft_ray.storage.hashing import hashed
 from raft_ray.synthesis.interface import Synthesis

@@ -25,8 +25,8 @@ from raft_ray.models.damped_adapter import as_plain_adapter, read_bases, set_bas
 from raft_ray.models.locations import check_links, copy_own_tokenizer, whole_path
 from raft_ray.planning.memory import student
 from raft_ray.report.model_card import write_card
-from raft_ray.runs.stage_inputs import check_same_base
 from raft_ray.runs.trained import read_trained
+from raft_ray.runs.training_inputs import check_same_base
 from raft_ray.storage.files import writing
 from raft_ray.storage.hashing import hashed
 

@@ -42,7 +42,7 @@ from raft_ray.config.resume import changes
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.step import random_state, set_random_state
 from raft_ray.errors import RaftError, ResumeError
-from raft_ray.runs.stage_inputs import training_inputs
+from raft_ray.runs.training_inputs import training_inputs
 from raft_ray.storage.files import writing
 from raft_ray.storage.hashing import text_hash
 from raft_ray.system.timeline import timed

@@ -23,17 +23,13 @@ import shutil
 import time
 from collections import deque
 from dataclasses import dataclass, replace
+from itertools import batched
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from actors.distill.model_export import adapter_folder_of, move_model
 from raft_ray.config import Config, EvalConfig, Keep
-from raft_ray.errors import RaftError, ResumeError
-from raft_ray.evaluate.answers import Answer
-from raft_ray.evaluate.validation import (
-    BATCH_SIZE,
-    Question,
-    ValidationSet,
+from raft_ray.distill.selection import (
     best,
     best_trained,
     evaluation_line,
@@ -43,17 +39,21 @@ from raft_ray.evaluate.validation import (
     reason,
     stops,
 )
+from raft_ray.errors import RaftError, ResumeError
+from raft_ray.generation.requests import VALIDATION_BATCH_SIZE
 from raft_ray.generation.token_limits import MAX_RAISES, next_limit
 from raft_ray.runs.records import EVALUATIONS, RunRecords, read_evaluations
-from raft_ray.runs.stage_inputs import validation_inputs
 from raft_ray.runs.trained import Trained, read_trained
+from raft_ray.runs.training_inputs import validation_inputs
 from raft_ray.storage.files import write_whole, writing
 from raft_ray.storage.hashing import joint_hash
 from raft_ray.storage.json_files import read_json
 
 if TYPE_CHECKING:
-    from raft_ray.evaluate.drift import Drift
+    from raft_ray.evaluate.answers import Answer
+    from raft_ray.evaluate.validation import Question, ValidationSet
     from raft_ray.models.head import Pair
+    from raft_ray.models.output_measures import Drift
 
 BASE = "evaluations_base.json"
 BEST = "best"
@@ -124,12 +124,12 @@ class ValidationRound:
     def _ask_with_more_room(self) -> None:
         """Raises the domain's token limit if needed, and requeues the cut answers that gain room by it."""
         questions = self.asked.questions
-        cut = {i: self._limit(questions[i]) for i in self._domain if self.answers.get(i, Answer()).truncated}
+        cut = {i: self._limit(questions[i]) for i in self._domain if i in self.answers and self.answers[i].truncated}
         self.domain_limit = next_limit(self.domain_limit, self._first_limit, len(cut), len(self._domain))
         again = [index for index, limit in cut.items() if self._limit(questions[index]) > limit]
         for index in again:
             del self.answers[index]
-        self._open += (self._batch(again[start : start + BATCH_SIZE]) for start in range(0, len(again), BATCH_SIZE))
+        self._open += (self._batch(list(part)) for part in batched(again, VALIDATION_BATCH_SIZE, strict=False))
 
     @property
     def complete(self) -> bool:

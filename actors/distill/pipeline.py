@@ -49,8 +49,8 @@ from raft_ray.runs.trained import Trained
 from raft_ray.system.announce import announce
 
 if TYPE_CHECKING:
-    from raft_ray.evaluate.drift import Drift
     from raft_ray.models.head import Pair
+    from raft_ray.models.output_measures import Drift
 
 
 class BeginAnewError(RuntimeError):

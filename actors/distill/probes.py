@@ -19,10 +19,9 @@ from raft_ray import models
 from raft_ray.config import Config, Dtype, ModelConfig, SyncConfig
 from raft_ray.distill.student import sharing_error
 from raft_ray.errors import ModelError
-from raft_ray.evaluate.answer_loss import mean_answer_loss
-from raft_ray.evaluate.drift import Drift, drift_between
 from raft_ray.models.architectures import attention_window
 from raft_ray.models.head import Head, Pair, response_hidden
+from raft_ray.models.output_measures import Drift, drift_between, mean_answer_loss
 from raft_ray.models.probe import PROBE_TOKENS, Probe, model_logprobs, shortened
 from raft_ray.models.prompts import EncodedRows
 

@@ -8,10 +8,11 @@ from actors.runtime.cluster import log_to_file, role_options, use_threads
 from actors.runtime.remote import run_task, timeout_of
 from raft_ray.config import Config, ShowReference
 from raft_ray.data import RowTable
-from raft_ray.distill.encoding import encode, teacher_folder
+from raft_ray.distill.encoding import encode
 from raft_ray.distill.reference import SAMPLE_ROWS, ReferenceTrial, choose_reference, follow_rate, reference_ways
 from raft_ray.distill.teacher import load_teacher
 from raft_ray.models.head import Pair
+from raft_ray.models.locations import teacher_folder
 
 
 def with_turns(config: Config, turns: int) -> Config:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -22,10 +23,12 @@ from raft_ray.config import Config
 from raft_ray.distill.streams import Stream, table_stream
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo, Trajectory, given_trajectories, with_tokens
 from raft_ray.errors import RaftError
-from raft_ray.evaluate.answers import Answer
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRows, row_in_epoch
 from raft_ray.system.announce import announce
+
+if TYPE_CHECKING:
+    from raft_ray.evaluate.answers import Answer
 
 
 class RolloutActor(WeightReceiver):
@@ -86,11 +89,7 @@ class RolloutActor(WeightReceiver):
             asked = part.questions.values()
             limits = [each.limit for each in asked]
             completions = self._engine.generate([each.prompt for each in asked], max_new_tokens=limits, temperature=0.0)
-        texts = [self._chat.text(each.token_ids) for each in completions]
-        return [
-            question.graded(Answer(text, each.token_ids, each.truncated))
-            for question, each, text in zip(asked, completions, texts, strict=True)
-        ]
+        return [one.graded(self._chat.text(each.token_ids), each) for one, each in zip(asked, completions, strict=True)]
 
     def generate(self, batch: RolloutBatch) -> tuple[list[SampleInfo], list[Trajectory]]:
         """Samples a rollout batch, and returns the samples' metadata for the pipeline and the trajectories.

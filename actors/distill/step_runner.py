@@ -20,7 +20,6 @@ from actors.distill.gpu_room import gpu_room
 from actors.distill.ranks import Ranks
 from raft_ray.config import Config, Graphs
 from raft_ray.distill.balancers import Balancer, EmaBalancer
-from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.pass_sizes import PassPlan, checkpoint_lowest, micro_batch_tokens, plan_passes, trained_layers
 from raft_ray.distill.step import StepLosses, train_step
 from raft_ray.distill.streams import Stream
@@ -28,6 +27,7 @@ from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, joi
 from raft_ray.distill.trajectory import Sample
 from raft_ray.errors import RaftError
 from raft_ray.models.graphed_trees import GraphedTrees
+from raft_ray.models.locations import teacher_folder
 from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.planning.graph_room import GraphRoom, plan_graph_room

@@ -12,6 +12,7 @@ import ray
 from actors.runtime.cluster import actor_options, here, log_to_file, on_node
 from actors.runtime.remote import get_task, last_line, root_cause
 from raft_ray.config import Config, Tracker
+from raft_ray.evaluate.measures import tracked_scores
 from raft_ray.runs.records import steps_done, track_evaluation, write_event
 from raft_ray.runs.trackers import check_trackers
 from raft_ray.runs.trackers.followed import PER_STEP
@@ -38,7 +39,7 @@ def track_evaluations(
     for each failure. A tracker's failure is also written to the training's `events.jsonl`.
     """
     tracked = [
-        (config, folder, methods[name], methods.get("base"))
+        (config, folder, tracked_scores(methods[name]), tracked_scores(methods.get("base") or {}))
         for name, (config, folder) in trainings.items()
         if config.run.trackers and name in methods
     ]

@@ -35,7 +35,7 @@ from actors.runtime.cluster import use_threads
 from raft_ray import models
 from raft_ray.config import Dtype, LoraConfig, ModelConfig, RolloutConfig, SyncBackend
 from raft_ray.errors import RaftError, first_line
-from raft_ray.evaluate.answers import SampledTokens
+from raft_ray.generation.requests import SampledTokens
 from raft_ray.models import rope
 from raft_ray.models.adapters import FIELDS
 from raft_ray.models.architectures import has_recurrent_layers, trained_part

@@ -48,8 +48,9 @@ from raft_ray.refine.schema import (
 from raft_ray.report.inputs import read_evaluation
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, steps_done
-from raft_ray.runs.stage_inputs import gap_inputs, refine_inputs, training_inputs
+from raft_ray.runs.stage_inputs import gap_inputs, refine_inputs
 from raft_ray.runs.trained import Trained
+from raft_ray.runs.training_inputs import training_inputs
 from raft_ray.storage.files import write_whole, writing
 from raft_ray.storage.hashing import hashed, joint_hash
 from raft_ray.storage.json_files import read_json

@@ -46,8 +46,8 @@ def ready_evaluation(
     check_run_dir(config)
     check_repeated(config, overrides)
     from raft_ray import models
-    from raft_ray.runs.stage_inputs import check_same_base
     from raft_ray.runs.trained import read_trained
+    from raft_ray.runs.training_inputs import check_same_base
 
     original = measured = models.source(config.model)
     if named:

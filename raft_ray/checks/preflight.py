@@ -43,7 +43,7 @@ from raft_ray.data.run_tables import RunTables
 from raft_ray.data.table_language import table_language
 from raft_ray.data.tally import Tally
 from raft_ray.data.taught_rows import Taught
-from raft_ray.distill.encoding import make_encoder, target_answer, teacher_folder
+from raft_ray.distill.encoding import make_encoder, target_answer
 from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.evaluate.mmlu import LETTERS
 from raft_ray.evaluate.questions import Questions, asked_questions, load_questions
@@ -53,7 +53,7 @@ from raft_ray.generation.embed import Embed, make_embedder
 from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.models.chat import Chat
 from raft_ray.models.entailment import nli_model
-from raft_ray.models.locations import check_copied, whole_path
+from raft_ray.models.locations import check_copied, teacher_folder, whole_path
 from raft_ray.models.prompts import PromptEncoder
 from raft_ray.models.token_cache import TokenCache
 from raft_ray.planning.parameter_counts import KnownCounts

@@ -136,7 +136,7 @@ def _plan(config: Config, described: Machine | None, gpu_gib: float | None) -> N
     from raft_ray.cli.planned_work import check_gpu_count, work_lines
     from raft_ray.config.scope import Scope
     from raft_ray.data.run_tables import RunTables
-    from raft_ray.distill.encoding import teacher_folder
+    from raft_ray.models.locations import teacher_folder
     from raft_ray.planning.memory import check_memory, make_plan
     from raft_ray.planning.resources import required_resources, stages
 

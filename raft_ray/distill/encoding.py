@@ -10,14 +10,9 @@ from raft_ray.data import BadRow, Row, RowTable
 from raft_ray.distill.give_aways import give_away_tokens
 from raft_ray.errors import DataError
 from raft_ray.models.chat import Chat
+from raft_ray.models.locations import teacher_folder
 from raft_ray.models.prompts import EncodedRow, EncodedRows, PromptEncoder, load_teacher_template
 from raft_ray.models.token_cache import TokenCache
-
-
-def teacher_folder(config: Config, folder: str) -> str:
-    """Returns the teacher's folder or hub name: `teacher.path` if it is set, or else the original model's `folder`."""
-    path = config.teacher.path
-    return models.settled(models.given(path, config.model)) if path else folder
 
 
 def make_encoder(config: Config, chat: Chat) -> PromptEncoder:

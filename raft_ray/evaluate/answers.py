@@ -3,18 +3,8 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import fmean, median
-from typing import NamedTuple
 
 from raft_ray.matching.normalise import count_words
-
-
-class SampledTokens(NamedTuple):
-    """The token ids that an inference engine generated for one prompt, and whether the token limit cut them off."""
-
-    token_ids: list[int]
-    """The sampled ids verbatim, the end-of-turn token included if it was sampled."""
-    truncated: bool
-    """The token limit ended it, not the model."""
 
 
 @dataclass(frozen=True)

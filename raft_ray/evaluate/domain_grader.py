@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from raft_ray.config import Config, DomainMetric, EvalConfig, Teaches
+from raft_ray.config.score_names import TextScore
 from raft_ray.data import Row
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.answers import Answer
@@ -14,7 +15,7 @@ from raft_ray.evaluate.declines import admits_ignorance, repeats_refusal
 from raft_ray.evaluate.grading import Grader, written_metric
 from raft_ray.evaluate.questions import Questions
 from raft_ray.evaluate.recitals import Recitals
-from raft_ray.evaluate.text_scores import TextScore, choose_text_score, score_responses
+from raft_ray.evaluate.text_scores import choose_text_score, score_responses
 from raft_ray.matching.options import Options, options_of
 from raft_ray.models.entailment import judged_together
 from raft_ray.synthesis.search import RowSearch

@@ -5,10 +5,10 @@ same at each answer's first token, and the share of tokens where both put the sa
 model. The first token tells what the mean hides: a model that begins everything in one way goes on as the base does
 once the base has begun. It reads token ids only.
 
-The output head works on a chunk of positions at a time, so no `[tokens, V]` tensor larger than a chunk exists; body
-in the model's own dtype, head and softmax in float32 (a bfloat16 head would add noise of the size of a small drift).
+The body computes in the model's own dtype, and the head and softmax in float32, since a bfloat16 head would add noise
+of the size of a small drift.
 
-Shapes: n response positions, C positions of a chunk, D hidden size, V vocabulary.
+Shapes: n response positions, D hidden size.
 """
 
 from __future__ import annotations
@@ -17,8 +17,6 @@ import math
 import re
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass
-from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -28,6 +26,7 @@ from safetensors import safe_open
 from raft_ray.errors import ModelError
 from raft_ray.models.architectures import LAYER
 from raft_ray.models.head import Head, Pair, response_hidden
+from raft_ray.models.output_measures import TRAIN_AGAIN, Drift, drift_between
 from raft_ray.models.prefix_tree import predicting_hidden, tree_depth, tree_groups
 from raft_ray.models.weight_files import matched_files, ties_head, unused_tensors, weight_files
 from raft_ray.storage.user_cache import reused_arrays
@@ -38,24 +37,6 @@ if TYPE_CHECKING:
 _EMBEDDING = re.compile(r"(?:embed_tokens|wte|word_embeddings|tok_embeddings|embed_in|backbone\.embeddings)\.weight$")
 _PART = 2**18
 """The number of weights converted to float64 at once. A large model's embeddings would take tens of gigabytes."""
-
-TRAIN_AGAIN = "train it again with a lower learner.lr, or leave it out"
-
-
-@dataclass(frozen=True)
-class Drift:
-    """How far a tuned model's next-token predictions are from the base model's: KL divergence and top-1 agreement."""
-
-    kl: float
-    """KL(base ‖ tuned), nats per token."""
-    kl_first: float
-    """The mean KL(base ‖ tuned) at the first token of each answer."""
-    top1_agreement: float
-    """Share of tokens where both models' most likely token is the same."""
-    tokens: int
-    """Response tokens, end-of-turn tokens included."""
-    rows: int
-    """The number of answers."""
 
 
 class DriftReference:
@@ -115,45 +96,6 @@ class DriftReference:
         tuned_nD = self._hidden(tuned_model)
         lengths = [len(response) for _, response in self.sequences]
         return drift_between(self.head, self.hidden_nD, head, tuned_nD, lengths, chunk_size=chunk_size)
-
-
-@torch.inference_mode()
-def drift_between(
-    base: Head,
-    base_nD: torch.Tensor,
-    tuned: Head,
-    tuned_nD: torch.Tensor,
-    lengths: Sequence[int],
-    *,
-    chunk_size: int = 256,
-) -> Drift:
-    """Computes KL(base ‖ tuned) from two models' output heads and hidden states [n, D] at the same response tokens.
-
-    Args:
-        lengths: each answer's token count. They sum to n.
-        chunk_size: the number of positions whose logits are computed at once.
-
-    Raises:
-        ModelError: if the tuned model's logits are not finite.
-    """
-    divergences: list[torch.Tensor] = []
-    agreed = 0
-    for base_CD, tuned_CD in zip(base_nD.split(chunk_size), tuned_nD.split(chunk_size), strict=True):
-        p_CV = base.logits(base_CD).log_softmax(-1)
-        q_CV = tuned.logits(tuned_CD).log_softmax(-1)
-        agreed += int((p_CV.argmax(-1) == q_CV.argmax(-1)).sum())
-        # kl_div(input=log q, target=log p) is KL(p ‖ q), and 0 where p is 0.
-        kl_C = torch.nn.functional.kl_div(q_CV, p_CV, reduction="none", log_target=True).sum(-1)
-        divergences.append(kl_C.double().cpu())
-    kl_n = torch.cat(divergences)
-    if not kl_n.isfinite().all():  # Else a broken model would be called the one that drifted least.
-        raise ModelError(
-            f"drift: the tuned model's logits are not finite numbers, its weights are damaged; {TRAIN_AGAIN}. In "
-            "float16 they may only have overflowed, which model.dtype=float32 avoids"
-        )
-    count = len(kl_n)
-    first = list(accumulate(lengths[:-1], initial=0))
-    return Drift(float(kl_n.mean()), float(kl_n[first].mean()), agreed / count, count, len(lengths))
 
 
 def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:

@@ -20,10 +20,10 @@ from raft_ray.matching.code import marked_results
 from raft_ray.matching.copied_passages import without_copied_passage
 from raft_ray.matching.faq_parts import without_markup
 from raft_ray.matching.item_lists import lists_same_items, split_items
-from raft_ray.matching.normalise import visible
 from raft_ray.matching.options import Options
 from raft_ray.matching.worked_solutions import reaches_result
 from raft_ray.models.entailment import nli_model, reads
+from raft_ray.system.whitespace import visible
 
 _ASKS_FOR_MARKUP = re.compile(r"(?i)html|markup|\btags?\b|<\w")
 

@@ -20,11 +20,11 @@ from raft_ray.evaluate.questions import OpenQuestion, chat_of
 from raft_ray.evaluate.subset import equal_parts
 from raft_ray.generation.cache import CachedGenerate, usage
 from raft_ray.generation.named_models import is_local_model, model_config
-from raft_ray.matching.normalise import visible
 from raft_ray.models.templates import load_prompt
 from raft_ray.refine.judges import JUDGE_FIELDS, Case, JudgeScore, LlmJudge, conversation
 from raft_ray.refine.roles import check_model_judges
 from raft_ray.storage.hashing import text_hash
+from raft_ray.system.whitespace import visible
 
 RIGHT = 0.5
 """From this score on a judge counts an answer of the domain as right."""

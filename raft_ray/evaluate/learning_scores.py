@@ -4,11 +4,11 @@ from collections.abc import Iterable, Sequence
 from statistics import fmean
 from typing import Any, NamedTuple
 
+from raft_ray.config.score_names import TextScore
 from raft_ray.data import Row
 from raft_ray.data.chats.messages import Messages
 from raft_ray.evaluate.answers import Answer
 from raft_ray.evaluate.subset import subset
-from raft_ray.evaluate.text_scores import TextScore
 from raft_ray.matching.hidden_context import speaks_of_hidden_context
 from raft_ray.maths.stats import estimate
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, Flag, auto
 from typing import Any
 
-from raft_ray.evaluate.text_scores import TextScore
+from raft_ray.config.score_names import TextScore
 from raft_ray.maths.stats import wilson
 
 VARIANT = "*"

@@ -8,13 +8,13 @@ import os
 import re
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
-from enum import StrEnum
 from functools import cache
 from statistics import fmean
 from types import SimpleNamespace
 from typing import Any
 
 from raft_ray.config import DEFAULT_NLI_MODEL
+from raft_ray.config.score_names import TextScore
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.evaluate.subset import subset
@@ -39,53 +39,6 @@ LONG_ANSWER_WORDS = 25
 _ASKS_TO_REWRITE = re.compile(r"(?i)\b(?:translate|rewrite|rephrase|paraphrase|proofread)\b")
 _ASKS_TO_SUMMARISE = re.compile(r"(?i)\b(?:summari[sz]e|tl;?dr)\b")
 _CALCULATION = re.compile(r"\d\W* ?= ?\W?\d")
-
-
-class TextScore(StrEnum):
-    """A measure of how close a response is to a reference answer, from 0 to 1."""
-
-    chrf = "chrf"
-    rouge_l = "rouge_l"
-    token_f1 = "token_f1"
-    set_f1 = "set_f1"
-    entailed = "entailed"
-
-    @property
-    def label(self) -> str:
-        """The score's title in a report."""
-        return _DESCRIPTIONS[self][0]
-
-    @property
-    def explanation(self) -> str:
-        """One sentence that tells the reader of a report what the score measures."""
-        return _DESCRIPTIONS[self][1]
-
-
-_DESCRIPTIONS = {
-    TextScore.chrf: (
-        "chrF",
-        "chrF measures the character sequences that a response shares with the reference, so another valid wording "
-        "earns partial credit.",
-    ),
-    TextScore.rouge_l: (
-        "ROUGE-L",
-        "ROUGE-L measures the longest sequence of words that a response and the reference have in the same order.",
-    ),
-    TextScore.token_f1: (
-        "Token F1",
-        "Token F1 measures the words that a response shares with the reference, and falls with each missing or "
-        "extra word.",
-    ),
-    TextScore.set_f1: (
-        "Set F1",
-        "Set F1 compares the listed items in any order, and falls with each missing or extra item.",
-    ),
-    TextScore.entailed: (
-        "Statements entailed",
-        "This is the share of the reference's statements that follow from the response, as judged by a natural "
-        "language inference model.",
-    ),
-}
 
 
 def choose_text_score(rows: Sequence[Row], *, can_entail: bool = True) -> TextScore | None:

@@ -8,19 +8,15 @@
 
 Scores are those of the evaluation at the end (`domain`, `ifeval`, `answers`, `drift`), of greedy answers. With
 `eval.best_by=loss`, no domain question is answered: the learners compute the loss of the gold answers instead.
-
-The original model is a candidate for the best weights too. It wins only if the trained weights are clearly worse, since
-a few dozen questions often put a model that has improved a little behind it.
 """
 
 from __future__ import annotations
 
-import math
 import random
 from bisect import bisect
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from statistics import fmean, stdev
+from statistics import fmean
 from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import BestBy, Config, DomainMetric, EvalConfig, Keep, Teaches
@@ -37,24 +33,17 @@ from raft_ray.evaluate.grading import matched_literally
 from raft_ray.evaluate.questions import Questions
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.table_questions import hold_out
-from raft_ray.evaluate.text_scores import TextScore
+from raft_ray.generation.requests import VALIDATION_BATCH_SIZE, SampledTokens
 from raft_ray.matching.options import Options, options_of
 
 if TYPE_CHECKING:
-    from raft_ray.evaluate.drift import Drift
     from raft_ray.models.chat import Chat
     from raft_ray.models.head import Pair
 
 IFEVAL = "eval.validation_ifeval_rows"
-BATCH_SIZE = 32
-"""Questions per call of an engine. Which of them share a call decides how floating-point numbers are rounded, so it
-does not depend on how many engines there are."""
 BRIEF_PROMPTS = 8
 BRIEF_TOKENS = 16
 """Beside a validation by loss, drift is measured on this many tokens of the answers to `BRIEF_PROMPTS` prompts."""
-
-ValidationRecord = dict[str, Any]
-"""One line of `evaluations.jsonl`."""
 
 
 @dataclass(frozen=True)
@@ -79,9 +68,12 @@ class Question:
             return ifeval.accuracies([self.ifeval], [text])["correct"][0]
         return bool(self.answers) and self.grader(Answer(text, truncated=is_cut), self.answers, self.options)
 
-    def graded(self, answer: Answer) -> Answer:
-        """Returns `answer` with its grade and its partial credit."""
-        is_correct = self.correct(answer.text, is_cut=answer.truncated)
+    def graded(self, text: str, tokens: SampledTokens) -> Answer:
+        """Returns the answer that an engine has written, with its grade and its partial credit."""
+        answer, is_correct = (
+            Answer(text, tokens.token_ids, tokens.truncated),
+            self.correct(text, is_cut=tokens.truncated),
+        )
         return replace(answer, correct=is_correct, text_value=self.grader.text_value(answer, self.answers))
 
 
@@ -100,7 +92,7 @@ class ValidationSet:
     def parts(self) -> list[list[int]]:
         """Returns the indices of the questions that fit the context, in one batch per engine call."""
         asked = [index for index, question in enumerate(self.questions) if len(question.prompt) < self.context]
-        return [asked[start : start + BATCH_SIZE] for start in range(0, len(asked), BATCH_SIZE)]
+        return [asked[start : start + VALIDATION_BATCH_SIZE] for start in range(0, len(asked), VALIDATION_BATCH_SIZE)]
 
     def general_pairs(self, answers: Mapping[int, Answer]) -> list[tuple[list[int], list[int]]]:
         """Prompt ids and response ids of the general questions that were answered."""
@@ -135,106 +127,6 @@ class ValidationSet:
 
     def _of(self, kind: str) -> list[tuple[int, Question]]:
         return [(index, one) for index, one in enumerate(self.questions) if one.kind == kind]
-
-
-def evaluation_line(
-    step: int, figures: Mapping[str, Any], drift: Drift, base: Mapping[str, Any] | None, seconds: float
-) -> dict[str, Any]:
-    """Builds a line of `evaluations.jsonl`.
-
-    Args:
-        figures: the result of `ValidationSet.measure`.
-        base: the line of step 0, or None if this is step 0.
-    """
-    found = {"step": step, **figures, "drift": drift.kl, "drift_first": drift.kl_first, "top1": drift.top1_agreement}
-    base = base or found
-    # A run that an earlier release began is judged to its end by the measures that its step 0 has.
-    found = {key: value for key, value in found.items() if key in base}
-    return found | {
-        "of_base": {
-            key: found[key] / base[key] if found[key] is not None and base[key] else None
-            for key in ("accuracy", "ifeval", "words")
-        },
-        "seconds": round(seconds, 3),
-    }
-
-
-def merit(line: ValidationRecord) -> float:
-    """Returns the text score or accuracy of a line of `evaluations.jsonl`, or its negated loss. Higher is better."""
-    if "text_score" in line:
-        return float(line["text_score"])
-    return float(-line["loss"] if line["accuracy"] is None else line["accuracy"])
-
-
-def format_merit(line: ValidationRecord) -> str:
-    """Formats the text score or accuracy of a line of `evaluations.jsonl`, or else its loss."""
-    return f"{line['loss']:.3g}" if line["accuracy"] is None else f"{merit(line):.1%}"
-
-
-def best(lines: Iterable[ValidationRecord], max_drift: float | None) -> ValidationRecord | None:
-    """Returns the line of `evaluations.jsonl` whose weights become the model with `eval.keep=best`.
-
-    That is step 0, if it is a candidate, until the `best_trained` weights are no longer clearly worse than it. Once it
-    has lost it cannot win again, so its weights need not be kept.
-    """
-    lines = sorted(lines, key=lambda line: line["step"])
-    if lines and lines[0]["step"] == 0 and "scores" in lines[0]:
-        leaders = (best_trained(lines[:count], max_drift) for count in range(1, len(lines) + 1))
-        if all(is_clearly_worse(leader, lines[0]) for leader in leaders if leader):
-            return lines[0]
-    return best_trained(lines, max_drift)
-
-
-def is_clearly_worse(line: ValidationRecord, original: ValidationRecord) -> bool:
-    """Returns whether the mean score of `line` is below the original's by more than the difference's standard error."""
-    losses = [before - now for now, before in zip(line["scores"], original["scores"], strict=True)]
-    return len(losses) > 1 and round(fmean(losses) - stdev(losses) / math.sqrt(len(losses)), 9) > 0
-
-
-def best_trained(lines: Iterable[ValidationRecord], max_drift: float | None) -> ValidationRecord | None:
-    """Returns the line of `evaluations.jsonl` with the highest `merit` among those whose drift is within `max_drift`.
-
-    Drift is the KL divergence from the base model. The earliest line wins a tie.
-
-    If none is within the limit, it returns the one with the least drift. Step 0 (the original model) is never chosen,
-    so the result is None until a later step is evaluated.
-    """
-    candidates = sorted((line for line in lines if line["step"] > 0), key=lambda line: line["step"])
-    within = [line for line in candidates if max_drift is None or line["drift"] <= max_drift]
-    if within:
-        return max(within, key=merit)
-    return min(candidates, key=lambda line: line["drift"], default=None)
-
-
-def stops(lines: Sequence[ValidationRecord], asked: EvalConfig) -> bool:
-    """Whether `eval.patience` evaluations have come after the best one. New facts may take many steps to the first
-    right answer, which is waited for as long as the drift stays within `eval.max_drift`."""
-    chosen = best_trained(lines, asked.max_drift)
-    if asked.patience is None or chosen is None:
-        return False
-    within = asked.max_drift is None or lines[-1]["drift"] <= asked.max_drift
-    if within and all(merit(line) == 0 and line["accuracy"] is not None for line in lines):
-        return False
-    return sum(line["step"] > chosen["step"] for line in lines) >= asked.patience
-
-
-def reason(chosen: ValidationRecord, max_drift: float | None) -> str:
-    """Returns a phrase that explains why the weights of the `chosen` evaluation become the final model."""
-    measure, rank = ("loss", "the lowest loss") if chosen["accuracy"] is None else ("accuracy", "the most accurate")
-    if "text_metric" in chosen:
-        measure, rank = TextScore(chosen["text_metric"]).label, "the highest score"
-    said = f"validation {measure} {format_merit(chosen)}, drift {chosen['drift']:.3g} nats per token"
-    if max_drift is None:
-        return f"{rank}: {said}"
-    if chosen["drift"] <= max_drift:
-        return f"{rank} within eval.max_drift={max_drift:g}: {said}"
-    return f"the least drift, since no evaluation lies within eval.max_drift={max_drift:g}: {said}"
-
-
-def kept_steps(lines: Iterable[ValidationRecord], asked: EvalConfig, checkpoints: Iterable[int]) -> set[int]:
-    """Returns the best step as of each of `checkpoints`. These weights must be kept in case the run resumes there."""
-    found = [best([line for line in lines if line["step"] <= step], asked.max_drift) for step in checkpoints]
-    return {line["step"] for line in found if line is not None}
 
 
 def make_validation_set(

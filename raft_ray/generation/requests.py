@@ -4,7 +4,7 @@ import json
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, NotRequired, Protocol, TypedDict, Unpack
+from typing import Any, NamedTuple, NotRequired, Protocol, TypedDict, Unpack
 
 from raft_ray.storage.hashing import text_seed
 
@@ -95,3 +95,17 @@ class Generate(Protocol):
     """
 
     def __call__(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]: ...
+
+
+class SampledTokens(NamedTuple):
+    """The token ids that an inference engine generated for one prompt, and whether the token limit cut them off."""
+
+    token_ids: list[int]
+    """The sampled ids verbatim, the end-of-turn token included if it was sampled."""
+    truncated: bool
+    """The token limit ended it, not the model."""
+
+
+VALIDATION_BATCH_SIZE = 32
+"""Validation questions per call of an engine. Which of them share a call decides how floating-point numbers are
+rounded, so it does not depend on how many engines there are."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any
 
-from raft_ray.matching.normalise import visible
+from raft_ray.system.whitespace import visible
 
 BACKTICKED = re.compile(r"```(?:[\w+#-]*\r?\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
 """Group 1 is a fenced block, group 2 inline code."""
@@ -117,8 +117,3 @@ def _values(text: str) -> Iterator[tuple[Any, str]]:
             end = max(error.pos, opening.end())
         except ArithmeticError, RecursionError:  # Caused by degenerate, repetitive model output.
             return
-
-
-def begins_indented(text: str) -> bool:
-    """Returns whether `text` begins with two indented lines, so that trimming it would misalign its code."""
-    return re.match(r"( {2}|\t).*\n[ \t]+\S", text) is not None

@@ -43,12 +43,11 @@ import regex
 
 from raft_ray.matching.negation import DENIAL
 from raft_ray.matching.number_words import MEASURES, NTH, SAME, SCALES, UNITS, in_digits
+from raft_ray.system.whitespace import UNSEEN
 
 ARTICLES = frozenset({"a", "an", "the"})
 
-_UNSEEN = r"\p{Cf}\p{Default_Ignorable_Code_Point}"
-_SEEN = regex.compile(rf"[^\s\p{{Z}}\p{{Cc}}\p{{Cs}}{_UNSEEN}\u2800]")
-_DROPPED = regex.compile(rf"[{_UNSEEN}\u2800©®™℠]+")
+_DROPPED = regex.compile(rf"[{UNSEEN}\u2800©®™℠]+")
 _SUPERSCRIPT = regex.compile(r"(?<=\p{N})([⁺⁻]?[⁰¹²³⁴-⁹]+)")
 _THOUSANDS = regex.compile(r"(?<=\p{Nd})[\u00a0\u2007-\u200a\u202f'’](?=\p{Nd}{3}(?!\p{N}))")
 _TWO_NUMBERS = regex.compile(r"(\d{1,3}) ([1-9]\d\d)")
@@ -180,11 +179,6 @@ class _Joined(str):
     """
 
     parts: tuple[str, ...]
-
-
-def visible(text: str) -> bool:
-    """Whether there is anything to see in `text`: more than spaces, control and zero-width characters."""
-    return _SEEN.search(text) is not None
 
 
 def fold(text: str) -> str:

@@ -28,10 +28,11 @@ from raft_ray.matching.formulas import has_latex, missing_formulas, only_formula
 from raft_ray.matching.key_facts import states
 from raft_ray.matching.languages import reader_of
 from raft_ray.matching.negation import OPPOSITES, with_whole_negations, without_denied
-from raft_ray.matching.normalise import Passage, fold, has_symbol, is_short, token_keys, tokens, visible
+from raft_ray.matching.normalise import Passage, fold, has_symbol, is_short, token_keys, tokens
 from raft_ray.matching.number_words import in_digits
 from raft_ray.matching.options import Options, stated_number
 from raft_ray.matching.sentences import split_yes_or_no
+from raft_ray.system.whitespace import visible
 
 _SI = re.compile(r"(?i)\bs[íì]\b")
 """Yes in Spanish and Italian, whose no is that of English; without its accent it is silicon."""

@@ -3,11 +3,13 @@
 `random:tiny`, a two-layer model with its own tokenizer, is made on the spot for tests and smoke runs.
 """
 
+import json
 import os
 import shutil
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from importlib.resources import files
 from pathlib import Path
 
 from filelock import FileLock
@@ -88,13 +90,13 @@ def _write_tiny(folder: Path) -> None:
     from transformers import LlamaConfig, LlamaForCausalLM, PreTrainedTokenizerFast
     from transformers.utils.logging import disable_progress_bar
 
-    from raft_ray.data.general import general_prompts
-
+    lines = files("raft_ray").joinpath("data", "general_prompts.jsonl").read_bytes().splitlines()
+    prompts = (json.loads(line)["prompt"] for line in lines)
     disable_progress_bar()
     special = ["<|endoftext|>", "<|im_start|>", "<|im_end|>"]
     trained = ByteLevelBPETokenizer()
     trained.train_from_iterator(
-        iter(general_prompts()), vocab_size=512, min_frequency=0, special_tokens=[*special], show_progress=False
+        prompts, vocab_size=512, min_frequency=0, special_tokens=[*special], show_progress=False
     )
     tokenizer = Tokenizer.from_str(trained.to_str())
     fast = PreTrainedTokenizerFast(tokenizer_object=tokenizer, eos_token="<|im_end|>", pad_token="<|endoftext|>")

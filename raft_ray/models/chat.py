@@ -33,9 +33,9 @@ from raft_ray.data.chats.tools import (
     without_tools,
 )
 from raft_ray.errors import DataError, ModelError, first_line
-from raft_ray.matching.code import begins_indented
 from raft_ray.models.template_defaults import SWITCHES
 from raft_ray.models.thinking import begins_with_thinking, open_block, without_thinking
+from raft_ray.system.whitespace import begins_indented
 
 if TYPE_CHECKING:
     from tokenizers import Tokenizer

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from raft_ray.config import ModelConfig
+from raft_ray.config import Config, ModelConfig
 from raft_ray.errors import ModelError
 from raft_ray.models.adapter_folder import adapter_folder, base_name, is_adapter
 from raft_ray.models.builtin import BUILT_IN, builtin_folder
@@ -244,3 +244,9 @@ def is_here(name: str) -> bool:
         name, revision = split_revision(name)
         return isinstance(try_to_load_from_cache(name, "config.json", revision=revision), str)
     return False
+
+
+def teacher_folder(config: Config, folder: str) -> str:
+    """Returns the teacher's folder or hub name: `teacher.path` if it is set, or else the original model's `folder`."""
+    path = config.teacher.path
+    return settled(given(path, config.model)) if path else folder

@@ -17,8 +17,8 @@ from dataclasses import dataclass
 
 from raft_ray.config import Config, Dtype
 from raft_ray.distill.damping import MAX_BYTES
-from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import Phase
+from raft_ray.models.locations import teacher_folder
 from raft_ray.planning import memory, working_memory
 from raft_ray.planning.memory import CUDA_CONTEXT_BYTES, USABLE_HOST_SHARE, Activations, Plan
 from raft_ray.planning.model_sizes import model_size, student_size

@@ -10,7 +10,7 @@ from operator import attrgetter
 from raft_ray.config import Config, Dtype, Method, RolloutConfig, settings
 from raft_ray.config.conflicts import conflicts
 from raft_ray.config.scope import Scope
-from raft_ray.distill.encoding import teacher_folder
+from raft_ray.models.locations import teacher_folder
 from raft_ray.planning import demands
 from raft_ray.planning.demands import Demand
 from raft_ray.planning.gpu_layouts import LayoutKeys, candidate_layouts, inference_layout, training_kinds

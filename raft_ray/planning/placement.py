@@ -12,8 +12,8 @@ from raft_ray.config.keys import assigned
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
-from raft_ray.distill.encoding import teacher_folder
 from raft_ray.errors import ConfigError
+from raft_ray.models.locations import teacher_folder
 from raft_ray.planning.gpu_layouts import LayoutKeys, fastest_zero_stage, staleness
 from raft_ray.planning.layout_search import LayoutSearch, RatedLayout, contradicts_user
 from raft_ray.planning.memory import USABLE_HOST_SHARE, check_memory, make_plan, row_tokens

@@ -11,7 +11,6 @@ from typing import Any
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder, SampleId
 from raft_ray.distill.trajectory import SampleInfo
-from raft_ray.evaluate.measures import tracked_scores
 from raft_ray.runs.spans import Span, read_span
 from raft_ray.runs.trackers import Outcome, Trackers, scalars_of
 from raft_ray.storage.files import writing
@@ -218,14 +217,12 @@ def _tracked_lines(run_dir: Path) -> list[dict[str, Any]]:
     return [line | evaluations.get(line["step"], {}) for line in [*metrics, {"step": len(metrics)}]]
 
 
-def track_evaluation(
-    config: Config, folder: Path, block: Mapping[str, Any], base: Mapping[str, Any] | None
-) -> list[str]:
+def track_evaluation(config: Config, folder: Path, scores: Mapping[str, float], base: Mapping[str, float]) -> list[str]:
     """Logs a training's final evaluation, and any steps that are missing, to its trackers.
 
     Args:
-        block: the model's part of `eval.json`, logged as `eval/domain/accuracy` and so on.
-        base: the base model's part, logged under `eval/base/`.
+        scores: the model's scores by name, logged as `eval/domain/accuracy` and so on.
+        base: the base model's scores, logged under `eval/base/`.
 
     Returns:
         A message for each tracker that failed.
@@ -238,7 +235,7 @@ def track_evaluation(
         lines.append(last)
     trackers = Trackers(config, folder)
     trackers.rewind(len(lines), lines)
-    trackers.evaluated(scalars_of({"eval": {**tracked_scores(block), "base": tracked_scores(base or {})}}))
+    trackers.evaluated(scalars_of({"eval": {**scores, "base": base}}))
     trackers.close(len(lines))
     return trackers.failures()
 

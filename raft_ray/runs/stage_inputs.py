@@ -12,6 +12,7 @@
 
 A stage stores one hash of all its inputs (`joint_hash`), or one for each (`hashed`) if its error names the input that
 has changed. Refining and training also store a digest of the rows that they have read.
+`raft_ray.runs.training_inputs` has the inputs of training and validation.
 
 Stored runs hold all of these hashes but the first, so a change to an input's value, name or place needs a
 migration.
@@ -19,34 +20,27 @@ migration.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable
 from dataclasses import asdict
-from operator import attrgetter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from raft_ray.compat.added_keys import ADDED_KEYS, RELEASED_EXAMPLES_HASH
-from raft_ray.config import Config, EvalConfig, Keep
-from raft_ray.config.resume import model_settings
-from raft_ray.errors import ConfigError
+from raft_ray.config import Config
 from raft_ray.evaluate.judged import load_judge_prompts
 from raft_ray.evaluate.questions import load_questions
 from raft_ray.generation.named_models import generator_identity, model_config
-from raft_ray.models.loading import stretched_context
-from raft_ray.models.locations import files_identity, model_identity, source
+from raft_ray.models.locations import model_identity, source
 from raft_ray.refine.gap import gap_template
 from raft_ray.refine.rewrite_prompts import EXAMPLES
 from raft_ray.refine.roles import load_templates, models_used
-from raft_ray.storage.files import home
-from raft_ray.storage.hashing import hashed, text_hash
+from raft_ray.runs.training_inputs import Inputs
+from raft_ray.storage.hashing import text_hash
 
 if TYPE_CHECKING:
     from raft_ray.data import Row
     from raft_ray.documents.passages import DocumentPassage
-    from raft_ray.evaluate.validation import ValidationSet
 
-Inputs = dict[str, Any]
-"""A stage's inputs by name."""
 
 _SKIPPED_REFINE_KEYS = (
     *("actors", "workers", "max_workers", "gap"),  # They affect no row.
@@ -98,40 +92,6 @@ def gap_inputs(config: Config, files: Iterable[Path]) -> Inputs:
     }
 
 
-def training_inputs(config: Config) -> Inputs:
-    """Returns the inputs that determine the model after a given number of steps, apart from its rows.
-
-    These are the values of `model_settings`, a hash of each local model folder (whose content may change), and
-    `model.context` if it selects the rotary factors (`raft_ray.models.rope`).
-    """
-    named = {key: attrgetter(key)(config) for key in ("model.path", "model.adapter", "teacher.path")}
-    folders = {key: home(name) for key, name in named.items() if name and home(name).is_dir()}
-    # An adapter that is named as a model stands on the base that it names.
-    hashes = {
-        f"files of {key}": (files_identity(folder) if key == "model.adapter" else model_identity(str(folder)))[:12]
-        for key, folder in folders.items()
-    }
-    return model_settings(config) | hashes | {"model.context": stretched_context(config.model)}
-
-
-def selection_inputs(config: EvalConfig, validation: Sequence[Row]) -> Inputs:
-    """Returns the rows of `eval.validation` if they select the final weights, by `eval.keep` or `eval.patience`."""
-    if config.validation and (config.keep is Keep.best or config.patience):
-        return {"files of eval.validation": [(row.messages, row.answers) for row in validation]}
-    return {}
-
-
-def validation_inputs(asked: ValidationSet) -> Inputs:
-    """Returns the inputs that all evaluations during one training must share."""
-    return {
-        "questions": [
-            [one.kind, one.prompt, one.limit, one.answers, one.ifeval and one.ifeval.key] for one in asked.questions
-        ],
-        "measure": asked.gold or asked.metric,
-        "context": asked.context,
-    }
-
-
 def evaluation_inputs(config: Config, test_rows: list[Row] | None) -> Inputs:
     """Returns the final evaluation's questions, judge prompts and judges, by the config key that names them."""
     asked = load_questions(config, test_rows)
@@ -146,18 +106,3 @@ def evaluation_inputs(config: Config, test_rows: list[Row] | None) -> Inputs:
         inputs |= {"eval.judge_prompt": prompts["domain"], "eval.open_prompt": prompts["open"]}
         inputs["eval.judges"] = [generator_identity(config, name) for name in config.eval.judges]
     return inputs
-
-
-def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -> None:
-    """Raises `ConfigError` if the folder `model.path` holds a different model than when training began.
-
-    Args:
-        settings: the training's `Trained.settings`.
-        instead: the alternative to restoring the model, for the message.
-    """
-    key = "files of model.path"
-    if key in settings and settings[key] != hashed(training_inputs(config)).get(key):
-        raise ConfigError(
-            f"model.path={config.model.path}: holds another model than the one that the run was trained on; put that "
-            f"back, or {instead}"
-        )

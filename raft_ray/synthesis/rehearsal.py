@@ -30,10 +30,11 @@ from raft_ray.data.rows import UNREAD_SAMPLE_ROWS, BadRow, with_source
 from raft_ray.data.tables.record import prompt_of, unread_beside_prompt
 from raft_ray.errors import DataError
 from raft_ray.generation.embed import unit_vectors
-from raft_ray.matching.normalise import token_keys, visible
+from raft_ray.matching.normalise import token_keys
 from raft_ray.models.chat import Chat
 from raft_ray.storage.hashing import text_seed
 from raft_ray.storage.json_files import Unusable
+from raft_ray.system.whitespace import visible
 
 FILE = "rehearsal.jsonl"
 MIN_PROMPT_WORDS = 3

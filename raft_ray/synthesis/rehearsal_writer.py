@@ -15,12 +15,12 @@ from raft_ray.distill.streams import Response, Stream
 from raft_ray.errors import DataError, RaftError
 from raft_ray.generation.embed import make_embedder
 from raft_ray.generation.requests import Request
-from raft_ray.matching.normalise import visible
 from raft_ray.storage.files import home
 from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.example_lines import Line
 from raft_ray.synthesis.interface import StreamSource, Synthesis, WrittenTexts
 from raft_ray.synthesis.rehearsal import FILE, Sieve, given_prompts, room, with_forms
+from raft_ray.system.whitespace import visible
 
 TURN_TOKENS = 256
 """The token limit of a prompt, unless that is more than half of the context."""

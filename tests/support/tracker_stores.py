@@ -22,6 +22,7 @@ import psutil
 from raft_ray.config import Config, Tracker
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.trajectory import SampleInfo
+from raft_ray.evaluate.measures import tracked_scores
 from raft_ray.runs.records import RunRecords, track_evaluation
 from raft_ray.runs.trackers import Trackers
 from raft_ray.runs.trackers.clients import CLIENTS, TrackedRun
@@ -85,7 +86,7 @@ def abandon(tracker: str, run: Path) -> None:
 
 
 def evaluate(tracker: str, run: Path) -> None:
-    assert track_evaluation(config_of(tracker, run), run, *BLOCKS) == []
+    assert track_evaluation(config_of(tracker, run), run, *map(tracked_scores, BLOCKS)) == []
 
 
 def read_tensorboard(run: Path) -> dict[str, Any]:

@@ -10,10 +10,11 @@ from raft_ray.api import check_rewrite, grade
 from raft_ray.checks.preflight import preflight
 from raft_ray.config import DEFAULT_NLI_MODEL, DomainMetric, EvalConfig, settings
 from raft_ray.config.resume import settle_names
+from raft_ray.config.score_names import TextScore
 from raft_ray.data import Row
 from raft_ray.errors import DataError, ModelError
 from raft_ray.evaluate.grading import Grader, written_metric
-from raft_ray.evaluate.text_scores import TextScore, score_responses
+from raft_ray.evaluate.text_scores import score_responses
 from raft_ray.generation.requests import Completion
 from raft_ray.refine.refiner import Refiner, unrefined
 

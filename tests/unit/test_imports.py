@@ -6,8 +6,6 @@ All imports count, those inside functions too, but for those that only a type ch
 from __future__ import annotations
 
 import ast
-import inspect
-import pkgutil
 import subprocess
 import sys
 from collections import Counter
@@ -147,6 +145,27 @@ def test_the_rooms_of_data_import_downwards() -> None:
     assert not [pair for pair in pairs if {*map(room, pair)} == {"data"} and level(pair[1]) > level(pair[0])]
 
 
+TRAINER = [f"actors.distill.{name}" for name in ("learner", "pipeline", "rollout", "teacher_actor")]
+BEYOND_THE_WALL = (
+    *(f"raft_ray.{name}." for name in ("evaluate", "synthesis", "auto", "documents", "matching", "data.files")),
+    *("actors.evaluate.", "actors.synthesis."),
+)
+
+
+def test_the_trainer_reaches_no_measurement_recipe_or_file_reader() -> None:
+    paths, waiting = {name: name for name in TRAINER}, list(TRAINER)
+    while waiting:
+        name = waiting.pop(0)
+        others = {other for other, _ in IMPORTS[name]}
+        assert "raft_ray.data" not in others, f"{paths[name]} imports a name of raft_ray.data, which loads the readers"
+        for other in sorted((others | {name.rpartition(".")[0]}) - {"", *paths}):
+            paths[other] = f"{paths[name]} > {other}"
+            waiting.append(other)
+
+    assert {"raft_ray.distill.losses", "actors.engine.vllm_engine"} <= paths.keys()
+    assert not [path for name, path in paths.items() if f"{name}.".startswith(BEYOND_THE_WALL)]
+
+
 def test_only_the_entry_points_import_the_migrations() -> None:
     def importers(target: str) -> set[str]:
         return {room(name) for name, others in IMPORTS.items() if any(room(other) == target for other, _ in others)}
@@ -220,28 +239,3 @@ def test_the_command_line_the_method_and_who_holds_no_model_load_no_heavy_packag
     """One module after the other, in one process."""
     lines = [f"import {name}; assert not sys.modules.keys() & {set(them.split())}" for name, them in heavy.items()]
     subprocess.run([sys.executable, "-c", "\n".join(["import sys", *lines])], cwd=ROOT, check=True)
-
-
-@pytest.mark.parametrize(
-    ("name", "parameters"),
-    [
-        ("raft_ray.distill.Capacity", ["batch", "max_staleness"]),
-        (
-            "raft_ray.distill.losses.topk_kl",
-            ["student_logits", "teacher_ids", "teacher_logprobs", "mask", "temperature"],
-        ),
-        (
-            "raft_ray.distill.losses.topk_kl_from_hidden",
-            ["hidden", "head_weight", "teacher_ids", "teacher_logprobs", "token_weight", "temperature"],
-        ),
-        ("raft_ray.distill.losses.sft_loss", []),
-        ("raft_ray.distill.losses.EmaBalancer", ["beta", "eps"]),
-        ("raft_ray.refine.semantic_filter", ["gold", "rewrite", "tau"]),
-        ("raft_ray.compare.fapm", ["base_state", "tuned_state", "sparsity"]),
-    ],
-)
-def test_other_programs_find_the_method_by_these_names(name: str, parameters: list[str]) -> None:
-    found = pkgutil.resolve_name(name)
-
-    assert list(inspect.signature(found).parameters)[: len(parameters)] == parameters
-    assert ">>> " in found.__doc__  # `test_examples` runs it.

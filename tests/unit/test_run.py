@@ -23,8 +23,8 @@ from raft_ray.data import Row, RowTable
 from raft_ray.errors import ConfigError, ModelError, RaftError, ResumeError
 from raft_ray.models import model_identity
 from raft_ray.report import write_report
-from raft_ray.runs.stage_inputs import selection_inputs
 from raft_ray.runs.trained import Trained
+from raft_ray.runs.training_inputs import selection_inputs
 from raft_ray.storage.hashing import hashed
 
 

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from raft_ray.compat.notices import warn_once
-from raft_ray.matching.normalise import visible
 from raft_ray.storage.json_files import Unusable
+from raft_ray.system.whitespace import visible
 
 Messages = list[dict[str, str]]
 """A chat: `role` and `content` of each message."""

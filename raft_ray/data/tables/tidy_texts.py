@@ -3,7 +3,7 @@
 import re
 import unicodedata
 
-from raft_ray.matching.code import begins_indented
+from raft_ray.system.whitespace import begins_indented
 
 _EMPTY_THINKING = re.compile(r"\A\s*<think>\s*</think>\s*(?=\S)")
 

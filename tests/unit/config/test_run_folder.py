@@ -13,8 +13,8 @@ from raft_ray.config.resume import check_same_run, settle_names
 from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_kind, check_run_dir
-from raft_ray.runs.stage_inputs import training_inputs
 from raft_ray.runs.trained import Trained
+from raft_ray.runs.training_inputs import training_inputs
 from raft_ray.storage.hashing import hashed
 
 

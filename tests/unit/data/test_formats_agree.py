@@ -22,7 +22,7 @@ from raft_ray.data import Row, Source, read_table, write_bad_rows
 from raft_ray.data.files.readers import read_file
 from raft_ray.data.tables.tidy_texts import tidy_cell
 from raft_ray.errors import DataError
-from raft_ray.matching.normalise import visible
+from raft_ray.system.whitespace import visible
 
 Pairs = list[tuple[str, str]]
 Write = Callable[[Path, list[dict[str, Any]]], None]

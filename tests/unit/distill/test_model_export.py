@@ -34,8 +34,8 @@ from raft_ray.evaluate.drift import weight_distance
 from raft_ray.models import empty_model, load_model
 from raft_ray.models.adapters import adapter_files, add_adapter
 from raft_ray.models.weight_files import passed_over
-from raft_ray.runs.stage_inputs import training_inputs
 from raft_ray.runs.trained import Trained, read_trained
+from raft_ray.runs.training_inputs import training_inputs
 from raft_ray.storage.hashing import hashed
 
 MODEL = ModelConfig(dtype=Dtype.float32)

@@ -21,8 +21,9 @@ from raft_ray.distill.order import Phase, RowOrder
 from raft_ray.distill.streams import table_stream
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
 from raft_ray.errors import RaftError
-from raft_ray.evaluate.drift import Drift
-from raft_ray.evaluate.validation import BATCH_SIZE, Question, ValidationSet
+from raft_ray.evaluate.validation import Question, ValidationSet
+from raft_ray.generation.requests import VALIDATION_BATCH_SIZE
+from raft_ray.models.output_measures import Drift
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.runs.spans import read_spans
 
@@ -219,7 +220,7 @@ async def test_a_rank_hears_of_each_part_of_an_evaluation(start: Callable[..., S
         return await actor._answer(part)
 
     pipeline = start("eval.every=2", "learner.timeout=30", answer=answer)
-    questions = [Question("general", [1, 2], 4)] * (3 * BATCH_SIZE)
+    questions = [Question("general", [1, 2], 4)] * (3 * VALIDATION_BATCH_SIZE)
     pipeline._validation.questions = ValidationSet(questions, DomainMetric.auto, 10)
     await pipeline.begins()
     for complete in (False, False, True, True):

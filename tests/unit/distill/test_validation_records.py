@@ -13,12 +13,12 @@ import pytest
 
 from actors.distill.evaluations import BASE, Validation, check_continues
 from raft_ray.config import Config, DomainMetric, settings
+from raft_ray.config.score_names import TextScore
 from raft_ray.errors import RaftError
-from raft_ray.evaluate.answers import Answer
 from raft_ray.evaluate.domain_grader import ResponseGrader
-from raft_ray.evaluate.drift import Drift
-from raft_ray.evaluate.text_scores import TextScore
 from raft_ray.evaluate.validation import Question, ValidationSet
+from raft_ray.generation.requests import SampledTokens
+from raft_ray.models.output_measures import Drift
 from raft_ray.runs.trained import Trained, read_trained
 from raft_ray.storage.json_files import append_lines
 
@@ -43,7 +43,7 @@ def validation(config: Config, folder: Path) -> Validation:
 def evaluated(made: Validation, step: int, text: str, drift: float) -> None:
     going = made.evaluation_of(step)
     while (part := going.take()) is not None:
-        going.answered(part, [one.graded(Answer(text, [7])) for one in part.questions.values()])
+        going.answered(part, [one.graded(text, SampledTokens([7], False)) for one in part.questions.values()])
     if step == 0:
         made.base_pairs()
     made.record(Drift(drift, drift, 1.0, 1, 1))
@@ -97,7 +97,7 @@ def answers_sums(made: Validation, step: int, right: range, tokens: int = 1) -> 
     while (part := going.take()) is not None:
         limits.append(max(one.limit for one in part.questions.values()))
         answers = [
-            one.graded(Answer("42" * (index - 1 in right and tokens <= one.limit), [7], tokens > one.limit))
+            one.graded("42" * (index - 1 in right and tokens <= one.limit), SampledTokens([7], tokens > one.limit))
             for index, one in part.questions.items()
         ]
         going.answered(part, answers)

@@ -10,8 +10,9 @@ from architectures.tokenizers import SIZE
 from transformers import PreTrainedModel
 
 from raft_ray.errors import ModelError
-from raft_ray.evaluate.drift import Drift, DriftReference
+from raft_ray.evaluate.drift import DriftReference
 from raft_ray.models.head import Head, Pair
+from raft_ray.models.output_measures import Drift
 
 
 def _pairs() -> list[Pair]:

@@ -21,11 +21,11 @@ from raft_ray import models
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError
-from raft_ray.evaluate.answers import SampledTokens
 from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.evaluate.questions import KINDS, OpenQuestion, Questions
 from raft_ray.evaluate.validation import make_validation_set
 from raft_ray.generation.cache import CACHE_FILE, CompletionStore
+from raft_ray.generation.requests import SampledTokens
 from raft_ray.report.details import unscored
 
 

@@ -11,14 +11,15 @@ from raft_ray import models
 from raft_ray.checks.preflight import preflight
 from raft_ray.config import EvalConfig, settings
 from raft_ray.config.scope import Scope
+from raft_ray.distill.selection import best, stops
 from raft_ray.errors import RaftError
-from raft_ray.evaluate.answer_loss import mean_answer_loss
 from raft_ray.evaluate.questions import load_questions
 from raft_ray.evaluate.table_questions import original_rows, question_source, read_test_wordings, with_wordings
-from raft_ray.evaluate.validation import best, make_validation_set, stops
+from raft_ray.evaluate.validation import make_validation_set
 from raft_ray.generation.requests import Completion
 from raft_ray.models.head import Head, response_hidden
 from raft_ray.models.likelihood import mean_log_likelihoods
+from raft_ray.models.output_measures import mean_answer_loss
 from raft_ray.storage.json_files import write_lines
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.rewording_for_tests import write_test_wordings

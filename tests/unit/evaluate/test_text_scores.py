@@ -3,8 +3,9 @@
 import pytest
 
 from raft_ray.config import DataConfig
+from raft_ray.config.score_names import TextScore
 from raft_ray.data import Row, read_table
-from raft_ray.evaluate.text_scores import TextScore, choose_text_score, score_responses
+from raft_ray.evaluate.text_scores import choose_text_score, score_responses
 
 NOTICE = (
     "The ferry to the island leaves the north pier every morning, and returns before dusk. Bicycles travel free of "

@@ -9,22 +9,15 @@ import pytest
 
 from raft_ray.config import Config, EvalConfig, settings
 from raft_ray.data import read_table
+from raft_ray.distill.selection import best, evaluation_line, kept_steps, reason, stops
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answers import Answer
-from raft_ray.evaluate.drift import Drift
-from raft_ray.evaluate.validation import (
-    BATCH_SIZE,
-    best,
-    evaluation_line,
-    kept_steps,
-    make_validation_set,
-    reason,
-    stops,
-    validation_rows,
-)
+from raft_ray.evaluate.validation import make_validation_set, validation_rows
+from raft_ray.generation.requests import VALIDATION_BATCH_SIZE
 from raft_ray.models import TINY, load_chat, resolve
-from raft_ray.runs.stage_inputs import validation_inputs
+from raft_ray.models.output_measures import Drift
+from raft_ray.runs.training_inputs import validation_inputs
 
 
 def config_of(*keys: str) -> Config:
@@ -119,7 +112,7 @@ def test_calls_of_engines_are_cut_alike_however_many_engines_there_are(source: s
     chat = load_chat(resolve(TINY), config.model)
     rows = list(read_table(source, config.data, split="train"))
     asked = make_validation_set(config, chat, 10**6, rows)
-    assert {len(part) for part in asked.parts()[:-1]} == {BATCH_SIZE}
+    assert {len(part) for part in asked.parts()[:-1]} == {VALIDATION_BATCH_SIZE}
     limits = [one.limit for one in asked.questions]
     assert limits == sorted(limits, reverse=True)
     assert validation_inputs(asked) != validation_inputs(make_validation_set(config, chat, 10**6, rows[1:]))

@@ -9,7 +9,8 @@ from spellings import OTHER, SAME
 
 from raft_ray.evaluate.domain import contains, exact
 from raft_ray.matching.key_facts import invented_facts, key_facts, missing_facts, states
-from raft_ray.matching.normalise import fold, has_symbol, token_keys, tokens, visible, words
+from raft_ray.matching.normalise import fold, has_symbol, token_keys, tokens, words
+from raft_ray.system.whitespace import visible
 
 
 def table(text: str) -> list[tuple[str, str]]:

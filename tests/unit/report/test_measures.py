@@ -13,11 +13,11 @@ from rich.console import Console
 from raft_ray.api import RunResult
 from raft_ray.compare.output import write_comparison
 from raft_ray.config import Config, settings
+from raft_ray.config.score_names import TextScore
 from raft_ray.data import Row
 from raft_ray.evaluate import measures
 from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, recall_part, text_part
-from raft_ray.evaluate.measures import Direction, Measure, Notation, wilson_interval
-from raft_ray.evaluate.text_scores import TextScore
+from raft_ray.evaluate.measures import Direction, Measure, Notation, tracked_scores, wilson_interval
 from raft_ray.report.details import summary_table
 from raft_ray.report.inputs import Run
 from raft_ray.report.model_card import add_card_scores, write_card
@@ -54,7 +54,7 @@ def outputs(run: Path) -> dict[str, str]:
 def tracked(run: Path) -> dict[str, float]:
     """Returns the main model's scores under their names in trackers."""
     with patch.object(Trackers, "evaluated") as evaluated:
-        track_evaluation(Config(), run, RunResult(run).evaluation["methods"]["raft"], None)
+        track_evaluation(Config(), run, tracked_scores(RunResult(run).evaluation["methods"]["raft"]), {})
     return {key.removeprefix("eval/"): value for key, value in evaluated.call_args.args[0].items()}
 
 

@@ -237,7 +237,7 @@ def test_a_run_that_is_sent_again_has_time_for_each_step(
     monkeypatch.setattr(followed, "PATIENCE", 0.0)
     config = Config()
     config.run.trackers = [Tracker.wandb]
-    assert track_evaluation(config, tmp_path, {}, None) == []
+    assert track_evaluation(config, tmp_path, {}, {}) == []
     assert fake.logged[:300] == list(range(300))
 
 

@@ -13,8 +13,8 @@ from raft_ray import __version__
 from raft_ray.cli import app
 from raft_ray.config import settings
 from raft_ray.errors import ConfigError
-from raft_ray.runs.stage_inputs import training_inputs
 from raft_ray.runs.trained import FILE, Trained, read_trained
+from raft_ray.runs.training_inputs import training_inputs
 from raft_ray.storage.hashing import hashed
 
 LIKE_BEFORE = ["data.train=private/train.jsonl", "model.date=2026-01-31"]
