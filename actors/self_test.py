@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
-from importlib.util import find_spec
 from pathlib import Path
 
 import torch
@@ -231,8 +230,6 @@ def _result(check: DeviceCheck, gpus: int, folder: Path) -> tuple[CheckStatus, s
     if gpus < check.gpus:
         return CheckStatus.impossible, "needs a GPU" if check.gpus == 1 else f"needs {check.gpus} GPUs"
     config = check.config(gpus, folder)
-    if config.swaps_adapters and find_spec("peft") is None:
-        return CheckStatus.impossible, "needs the package peft"
     if config.swaps_adapters and gpus and config.model.dtype is Dtype.float32:
         return CheckStatus.impossible, "needs a GPU that computes in bfloat16"
     if check.work is _attention_agrees and gpus_lack_bfloat16():

@@ -102,7 +102,6 @@ def _check_packages(learner: LearnerConfig) -> None:
         ("learner.lora.base", learner.lora.base, LoraBase.full, "bitsandbytes", "bitsandbytes"),
         ("learner.optimizer", learner.optimizer, Optimizer.adamw, "bitsandbytes", "bitsandbytes"),
         ("learner.liger", bool(learner.liger), False, "liger_kernel", "liger"),
-        ("learner.lora.rank", learner.lora.rank, 0, "peft", "lora"),
     ):
         if value != usual and find_spec(package) is None:
             raise ConfigError(

@@ -4,5 +4,3 @@
 
 `actors/compare.py` drives it.
 """
-
-from raft_ray.compare.derived import fapm

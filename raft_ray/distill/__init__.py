@@ -1,3 +1,1 @@
 """Stage 2, answer-conditioned on-policy distillation: its losses, order and bookkeeping. `actors.distill` runs it."""
-
-from raft_ray.distill.order import Capacity

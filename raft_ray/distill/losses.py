@@ -1,4 +1,4 @@
-"""The losses of RAFT's stage 2 (arXiv 2606.00147, Eqs. 5 and 8-10). The balancers can be imported from here too.
+"""The losses of RAFT's stage 2 (arXiv 2606.00147, Eqs. 5 and 8-10).
 
 Shapes: B rows, L positions, n positions of all rows in one list, K tokens kept by the teacher, V vocabulary,
 D hidden size. A reduction is always "mean over a row's tokens, then mean over rows that have any" (Eq. 10);
@@ -13,7 +13,6 @@ import torch
 from torch import Tensor
 
 from raft_ray.config import Loss
-from raft_ray.distill.balancers import Balancer, BudgetBalancer, EmaBalancer, make_balancer  # noqa: F401
 from raft_ray.distill.head_products import CHUNK_SIZE, prefers_sparse, selected_logits, sum_over_chunks
 from raft_ray.models.head import Head
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Container
-from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -83,12 +82,9 @@ def read_settings(path: str | Path) -> Any:
     """Returns the `peft.LoraConfig` of an adapter folder.
 
     Raises:
-        ModelError: if the folder has no adapter, peft is not installed, or a setting would not be applied as peft
-            applies it in training.
+        ModelError: if the folder has no adapter, or a setting would not be applied as peft applies it in training.
     """
     values = _object(adapter_folder(path))
-    if find_spec("peft") is None:
-        raise _refusal(path, "the package peft is not installed; pip install 'raft-ray[lora]'")
     import peft
 
     if (kind := values.get("peft_type")) != "LORA":

@@ -15,7 +15,6 @@ import warnings
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
-from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import LoraConfig
@@ -129,12 +128,7 @@ def _ends(name: str, ends: list[str]) -> bool:
 def add_adapter(model: Any, lora: LoraConfig, seed: int, *, for_peft: bool = True) -> None:
     """Put a new adapter into a model on the CPU and freeze all else; what the model computes stays the same, bit for
     bit in float32. A is drawn from `seed` alone, so that all ranks draw the same. A model without values (on the meta
-    device) gets its shapes. Raises `ModelError` without peft, and for layers that cannot be adapted."""
-    if find_spec("peft") is None:  # `checks` has looked on the driver's node alone.
-        raise ModelError(
-            f"learner.lora.rank={lora.rank}: the package peft is not installed; pip install 'raft-ray[lora]', or set "
-            "learner.lora.rank=0 to train all weights"
-        )
+    device) gets its shapes. Raises `ModelError` for layers that cannot be adapted."""
     import peft
 
     ends, others = target_modules(model, lora.target_modules, for_peft=for_peft)

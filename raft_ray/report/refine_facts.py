@@ -14,7 +14,6 @@ from typing import Any
 
 from raft_ray.matching.normalise import words as words_of
 from raft_ray.matching.sentences import split_sentences
-from raft_ray.refine.agreement import SAMPLE, Agreement, agreement
 from raft_ray.refine.gap import KINDS, VALUES
 from raft_ray.refine.schema import OFF, UNSOLVED, answer_source, part_files, read_refined
 
@@ -144,7 +143,6 @@ class Facts:
         """The histogram of each judge's scores."""
         self._texts: dict[str, Reservoir[str]] = {kind: Reservoir(STYLED) for kind in KINDS}
         self.likelihood = {kind: Histogram(LEAST_LIKELIHOOD, 0, bins=100) for kind in KINDS}
-        self._judged: Reservoir[dict[str, float | None]] = Reservoir(SAMPLE)
         self._samples: defaultdict[str | None, Reservoir[Record]] = defaultdict(lambda: Reservoir(SAMPLES))
         self.nearest: tuple[list[Record], list[Record]] = ([], [])
         """The rows nearest to τ: below it, and at it or above; the nearest first."""
@@ -180,8 +178,6 @@ class Facts:
             for judge, value in found.items():
                 self.scores.setdefault(judge, Histogram(0, 1, bins=20)).add(value)
             self.candidates["judged" if found else "refused"] += 1
-            if found:
-                self._judged.offer(found)
 
     def samples(self, accepted: int, refused: int, reasons: int | None = None) -> list[Record]:
         """Returns `accepted` random accepted rows by falling cosine, then `refused` random rows per refusal reason.
@@ -206,11 +202,6 @@ class Facts:
     def unscored(self, judge: str) -> int:
         """Returns the number of candidate answers that another judge scored but `judge` did not."""
         return self.candidates["judged"] - self.scores[judge].total
-
-    @property
-    def agreement(self) -> Agreement:
-        """Returns statistics of how well the judges' scores agree, over a sample of the candidate answers."""
-        return agreement(self._judged.items)
 
 
 def read_facts(folder: Path, tau: float | None) -> Facts | None:

@@ -134,7 +134,7 @@ def _claims(run: Run, facts: Facts) -> list[Claim]:
     if facts.refused:
         reason, count = facts.refused.most_common(1)[0]
         claims.append(Claim(f"The commonest reason to refuse a rewrite: {_spelled(reason)} ({count:,} rows)."))
-    return [*claims, Claim(_own_share(facts)), Claim(_agreement(facts))]
+    return [*claims, Claim(_own_share(facts))]
 
 
 def _spelled(reason: str) -> str:
@@ -211,16 +211,6 @@ def _threshold(facts: Facts) -> list[Part]:
     return parts
 
 
-def _agreement(facts: Facts) -> str:
-    found = facts.agreement
-    if found.alpha is None:
-        return f"Judges' agreement: {found.reason}."
-    return (
-        f"Judges' agreement: Krippendorff's alpha {found.alpha:.2f} over {found.candidates:,} candidates and "
-        f"{found.judges} judges (1 is full agreement, 0 is chance)."
-    )
-
-
 def _judges(run: Run, facts: Facts) -> list[Part]:
     if not facts.scores:
         return empty_section("no candidate was judged (refine.fuser=none, or no row was accepted).")
@@ -232,7 +222,7 @@ def _judges(run: Run, facts: Facts) -> list[Part]:
         figures.append(_histogram([group], label=judge, note=note, x_label="score"))
     failures = [f"{judge} {count:,}" for judge, count in run.summary.get("judge_failures", {}).items()]
     told = ", ".join(failures) or ("none" if run.summary else "not counted before stage 1 has finished")
-    return [("finding", _agreement(facts)), *drawn(*figures), ("quiet", f"Failures of judges: {told}.")]
+    return [*drawn(*figures), ("quiet", f"Failures of judges: {told}.")]
 
 
 def _likelihood(facts: Facts) -> Figure | None:

@@ -8,7 +8,7 @@ import pytest
 from adapter_fixture import save_adapter
 
 from actors.compare import compare
-from raft_ray.compare import fapm
+from raft_ray.compare.derived import fapm
 from raft_ray.config import Config
 from raft_ray.errors import ConfigError
 from raft_ray.generation.cache import CompletionStore

@@ -302,7 +302,6 @@ def test_a_run_folder_with_a_name_too_long_is_refused_in_one_line() -> None:
         ("learner.lora.base=4bit learner.lora.rank=2", "bitsandbytes", "bitsandbytes"),
         ("learner.optimizer=adamw_8bit", "bitsandbytes", "bitsandbytes"),
         ("learner.liger=true learner.num_gpus=1", "liger_kernel", "liger"),
-        ("learner.lora.rank=2", "peft", "lora"),
     ],
 )
 def test_a_package_that_a_key_needs_and_is_not_there_is_named(

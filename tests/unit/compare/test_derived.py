@@ -13,8 +13,7 @@ import torch
 from hypothesis import given
 from safetensors.torch import load_file, save_file
 
-from raft_ray.compare import fapm
-from raft_ray.compare.derived import derive_folder, interpolate, prune
+from raft_ray.compare.derived import derive_folder, fapm, interpolate, prune
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.models.rounding import Noise, dither
 

@@ -252,10 +252,7 @@ def test_layers_that_the_model_does_not_call_are_refused(monkeypatch: pytest.Mon
         add_adapter(model, LORA, seed=0)
 
 
-def test_an_adapter_without_peft_is_refused_and_no_adapter_imports_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(adapters, "find_spec", lambda name: None)
-    with pytest.raises(ModelError, match=r"^learner\.lora\.rank=3: .*pip install 'raft-ray\[lora\]', or set"):
-        add_adapter(tiny_model(0), LORA, seed=0)
+def test_a_training_without_an_adapter_does_not_import_peft() -> None:
     code = (
         "import sys; from step_fixture import tiny_model; from actors.engine.weights import full_tensors;"
         "list(full_tensors(tiny_model(0), 0)); import raft_ray.checks, raft_ray.checks.preflight;"

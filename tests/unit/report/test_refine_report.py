@@ -63,7 +63,6 @@ def test_the_first_lines_say_what_came_of_it(page: Page, rows: list[RefinedRow])
     assert "The compatibility gap shrank; fused answers against gold ones over the same 400 rows: +1.5" in text
     assert "Shown the fused answer, the teacher finds it likelier: a token's probability goes from 0.0" in text
     assert "The commonest reason to refuse a rewrite: below τ (" in text
-    assert "Krippendorff's alpha 0.7" in text
 
 
 def test_the_rows_nearest_to_tau_can_be_read(page: Page, rows: list[RefinedRow]) -> None:
@@ -132,7 +131,6 @@ def test_rows_that_nobody_rewrote_or_judged_leave_their_sections_out(run: Path) 
     pq.write_table(refined_table([alone]), run / "refined" / "part-00000000.parquet")
     sections = report(run).sections
     assert "no candidate was judged (refine.fuser=none" in sections["Judges"]
-    assert "Judges' agreement: needs two judges." in sections["At a glance"]
 
 
 def test_rows_without_a_rewrite_are_counted_apart(run: Path) -> None:
@@ -160,7 +158,6 @@ def test_a_judge_that_gave_no_score_is_counted_and_left_out() -> None:
     assert facts.candidates == {"judged": 2, "refused": 1}
     assert {judge: counts.total for judge, counts in facts.scores.items()} == {"a": 2, "b": 1}
     assert (facts.unscored("a"), facts.unscored("b")) == (0, 1)
-    assert facts.agreement.candidates == 1
 
 
 def test_texts_are_escaped(run: Path) -> None:
@@ -229,7 +226,6 @@ def test_facts_keep_a_few_rows_of_each_kind() -> None:
         facts.add(dict(refined_row(number)))
     assert len(facts.samples(accepted=100, refused=100)) <= (1 + 5) * SAMPLES
     assert len(facts.nearest[0]) == len(facts.nearest[1]) == NEAREST
-    assert facts.agreement.candidates <= 2000
 
 
 def test_counts_put_a_value_on_an_edge_into_the_bin_that_begins_there() -> None:
