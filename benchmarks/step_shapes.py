@@ -8,8 +8,9 @@ import numpy as np
 import torch
 from transformers import AutoConfig, AutoModelForCausalLM
 
+from raft_ray.config import Response
 from raft_ray.distill.order import SampleId
-from raft_ray.distill.streams import TABLE, Response, Stream
+from raft_ray.distill.streams import TABLE, Stream
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.models.prompts import EncodedRow
 

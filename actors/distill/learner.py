@@ -46,14 +46,13 @@ from actors.engine.weights import adapter_tensors
 from actors.runtime.cluster import here, log_to_file, on_node, samples_in_bursts, starting_threads, use_threads
 from actors.runtime.remote import ActorLost, DataLost, Hung, across_restarts, root_cause, timeout_of, waited
 from raft_ray import models
-from raft_ray.config import Keep
+from raft_ray.config import Keep, Response
 from raft_ray.distill.balancers import BudgetBalancer, make_balancer
 from raft_ray.distill.brake import STATE_KEYS, Brake
 from raft_ray.distill.learned_rows import LearnedRows
 from raft_ray.distill.order import Phase, SampleId, balanced_shards
 from raft_ray.distill.rate import BATCHES, general_pairs, measure_rate, probe_batches, wanted_effect
 from raft_ray.distill.step import StepLosses, learning_rate
-from raft_ray.distill.streams import Response
 from raft_ray.distill.student import MicroBatch, Student
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.errors import RaftError, first_line

@@ -5,9 +5,9 @@ from pathlib import Path
 
 from omegaconf import OmegaConf
 
-from raft_ray.config import settings
+from raft_ray.config import Response, settings
 from raft_ray.config.resume import stored_settings
-from raft_ray.distill.streams import Response, Stream
+from raft_ray.distill.streams import Stream
 from raft_ray.runs.records import has_begun
 from raft_ray.synthesis.catalogue import planned_streams, write_streams
 

@@ -12,8 +12,19 @@ from importlib.metadata import PackageNotFoundError, version
 from importlib.util import find_spec
 from itertools import chain
 
-from raft_ray.config import Config, DomainMetric, LearnerConfig, LoraBase, Method, Optimizer, Target
+from raft_ray.config import (
+    Config,
+    DistillConfig,
+    DomainMetric,
+    LearnerConfig,
+    LoraBase,
+    Loss,
+    Method,
+    Optimizer,
+    Target,
+)
 from raft_ray.config.conflicts import conflicts
+from raft_ray.config.import_paths import import_function
 from raft_ray.config.keys import assigned, nearest
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING, for_method, make
@@ -52,6 +63,7 @@ def check(config: Config, scope: Scope = Scope.ALL) -> None:
     for made in method_configs(config):
         if trains:
             _check_packages(made.learner)
+            _check_functions(made.distill)
         if trains and made.distill.rewordings:
             check_model_judges("distill.reworder", [made.distill.reworder], made.refine)
         if (trains and made.distill.method.spec.teacher_reads_answer) or (made.refine.enabled and made.refine.gap):
@@ -94,6 +106,14 @@ def _check_vllm(config: Config, scope: Scope) -> None:
                 f"{one.section}.num_gpus=0: the vllm that is installed here computes on GPUs alone; set "
                 f"{one.section}.num_gpus=0.4{others if one.section == 'rollout' else ''}"
             )
+
+
+def _check_functions(distill: DistillConfig) -> None:
+    """Raises `ConfigError` if the user's own loss, or the function of one of their streams, cannot be imported."""
+    if not isinstance(distill.loss, Loss):
+        import_function(distill.loss, "distill.loss")
+    for name, stream in distill.streams.items():
+        import_function(str(stream.examples), f"distill.streams.{name}.examples")
 
 
 def _check_packages(learner: LearnerConfig) -> None:

@@ -1,7 +1,7 @@
 """Counts the GPUs, the steps and the written texts of a run before it starts, for `doctor` and `show-config`."""
 
 from raft_ray.checks import needs_stage1
-from raft_ray.config import Config, settings
+from raft_ray.config import Config, Response, settings
 from raft_ray.data import RowTable
 from raft_ray.data.run_tables import RunTables
 from raft_ray.distill.order import RowOrder
@@ -71,6 +71,7 @@ def _texts(config: Config, rows: RowTable, steps: int, trained: int) -> dict[str
     refine, distill, rehearsal = config.refine, config.distill, config.distill.rehearsal
     refined = len(rows) if refine.enabled and needs_stage1(config) and rows.fused < len(rows) else 0
     rollouts = trained if config.uses_distillation else 0
+    rollouts += steps * sum(stream.rows for stream in distill.own_streams(Response.sampled))
     if not config.keeps_answers:
         rollouts += rehearsal.rows * -(-steps // rehearsal.every)
     return {

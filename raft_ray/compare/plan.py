@@ -41,6 +41,7 @@ _VARIANTS = (
     "distill.neighbours.rows",
     "distill.pool.rows",
     "distill.damping.rank",
+    "distill.streams",
 )
 """Config keys that turn a method into a different method."""
 

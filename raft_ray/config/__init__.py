@@ -28,7 +28,7 @@ from raft_ray.config.common import (
     Tracker,
     Turns,
 )
-from raft_ray.config.method import BUILTIN, Balance, DistillConfig, Loss, Method, RehearsalKind, Target
+from raft_ray.config.method import BUILTIN, Balance, DistillConfig, Loss, Method, RehearsalKind, Response, Target
 from raft_ray.config.refine import RefineConfig, RefineGuardsConfig, RefineModelConfig, SimilarityOn
 from raft_ray.config.training import (
     Graphs,
@@ -99,8 +99,9 @@ class Config:
 
     @property
     def uses_rollouts(self) -> bool:
-        """Whether a teacher scores responses for a KL loss, on the training rows, rehearsal prompts or both."""
-        return self.uses_distillation or (self.distill.rehearsal.rows > 0 and not self.uses_replay)
+        """Whether a teacher scores responses for a KL loss, in any stream."""
+        scores_rehearsal = self.distill.rehearsal.rows > 0 and not self.uses_replay
+        return self.uses_distillation or scores_rehearsal or self.distill.own_scored_rows > 0
 
     @property
     def holds_to_first_base(self) -> bool:
@@ -123,9 +124,12 @@ class Config:
     @property
     def uses_given_trajectories(self) -> bool:
         """Whether the teacher scores stored answers instead of sampled responses."""
+        if self.distill.own_streams(Response.sampled):
+            return False
         if self.uses_distillation:
             return self.distill.off_policy
-        return self.uses_rollouts and self.distill.rehearsal.kind is RehearsalKind.replay_kl
+        rehearsal = self.distill.rehearsal
+        return self.uses_rollouts and not (rehearsal.rows > 0 and rehearsal.kind is RehearsalKind.rollout)
 
     @property
     def samples(self) -> bool:
@@ -244,6 +248,6 @@ class Config:
 
     @property
     def longest_rollout(self) -> int:
-        """The largest number of tokens that the student may generate for a training or a rehearsal prompt."""
-        rehearsal = self.distill.rehearsal
-        return max(self.rollout.max_new_tokens, rehearsal.max_new_tokens if rehearsal.rows else 0)
+        """The largest number of tokens that the student may generate for a prompt of any stream."""
+        streams = (self.distill.rehearsal, *self.distill.own_streams(Response.sampled))
+        return max([self.rollout.max_new_tokens, *(stream.max_new_tokens for stream in streams if stream.rows)])

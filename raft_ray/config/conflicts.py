@@ -34,7 +34,7 @@ _GIVEN = "where trajectories are given (distill.off_policy, distill.rehearsal.ki
 def conflicts(config: Config) -> Iterator[str]:
     """Yields an error message for each combination of incompatible settings, naming the keys and the fix."""
     config = replace(config, sync=config.sync.fallback)  # `auto` chooses only what the other keys allow.
-    for rules in (_evaluations, _data, _learners, _adapters, _answers, _protections, _engines):
+    for rules in (_evaluations, _data, _learners, _adapters, _answers, _protections, _own_streams, _engines):
         for message in rules(config):
             if "$reset" in message:
                 key = message.partition(":")[0].removeprefix("$")
@@ -257,6 +257,16 @@ def _protections(config: Config) -> Iterator[str]:
         yield "$distill.neighbours.rows: their stored answers lack the model's thinking ($model.thinking); $reset"
 
 
+def _own_streams(config: Config) -> Iterator[str]:
+    """Yields an error message for each stream of `distill.streams` that lacks its examples or its loss."""
+    for name, stream in config.distill.streams.items():
+        key = f"distill.streams.{name}"
+        if stream.examples is None:
+            yield f"{key}.examples is missing; name the function that writes them, as in my_module:name"
+        if not (stream.cross_entropy or stream.kl):
+            yield f"{key}: has no loss; set {key}.cross_entropy=1, {key}.kl=1, or both"
+
+
 def _engines(config: Config) -> Iterator[str]:
     """Yields conflicts in the rollout and weight sync settings.
 
@@ -269,6 +279,7 @@ def _engines(config: Config) -> Iterator[str]:
         "$learner.global_batch_size": config.learner.global_batch_size if config.uses_distillation else 0,
         "$distill.rehearsal.rows": distill.rehearsal.rows,
         "$distill.neighbours.rows": distill.neighbours.rows,
+        f"the {distill.own_scored_rows} of distill.streams": distill.own_scored_rows,
     }
     of_a_step = " + ".join(key for key, count in rows.items() if count)
     least, most = rollout.min_actors or 0, rollout.max_actors or 0

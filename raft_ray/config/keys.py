@@ -20,6 +20,7 @@ from omegaconf import OmegaConf
 
 from raft_ray.compat.removed_keys import REMOVED_KEYS
 from raft_ray.config import Config
+from raft_ray.config.kinds import ImportPath
 from raft_ray.config.references import leaves, shown
 
 
@@ -77,15 +78,23 @@ def without_null(kind: Any) -> Any:
     return next(each for each in get_args(kind) if each is not NoneType)
 
 
+def enum_of(kind: Any) -> type[Enum] | None:
+    """Returns the enum class that `kind` is, or with which it begins if it is a union. Returns None for other types."""
+    first = get_args(kind)[0] if get_origin(kind) in (Union, UnionType) else kind
+    return first if isinstance(first, type) and issubclass(first, Enum) else None
+
+
 def choices(kind: Any) -> list[str]:
-    """Returns the values of the enum class `kind`, or an empty list if `kind` is not an enum."""
-    return [member.value for member in kind] if isinstance(kind, type) and issubclass(kind, Enum) else []
+    """Returns the values of `enum_of(kind)`, or an empty list if there is no such enum."""
+    return [member.value for member in enum_of(kind) or ()]
 
 
 def takes(kind: Any) -> str:
     """Describes the values that a config key of type `kind` accepts, such as `one of a, b`, for messages."""
     if get_origin(kind) in (Union, UnionType):
         return ", or ".join(map(takes, get_args(kind)))
+    if kind == ImportPath:
+        return str(get_args(kind)[-1])
     if allowed := choices(kind):
         return f"one of {', '.join(allowed)}"
     if get_origin(kind) is list and (allowed := choices(get_args(kind)[0])):
@@ -301,12 +310,12 @@ def _comments(section: type, name: str, kind: Any) -> Iterator[str]:
     if text := _docs(section).get(name):
         yield text
     each = get_args(kind)[0] if get_origin(kind) is list else kind
-    if values := choices(each):
-        meanings = {value: _docs(each).get(each(value).name) for value in values}
+    if enum := enum_of(each):
+        meanings = {member.value: _docs(enum).get(member.name) for member in enum}
         if any(meanings.values()):
             yield from (f"{value}: {meaning}" if meaning else value for value, meaning in meanings.items())
         elif each is kind:
-            yield f"One of {', '.join(values)}."
+            yield f"One of {', '.join(meanings)}."
     if entry := entry_type(kind):
         for key in hints(entry):
             yield f"NAME.{key}: {_docs(entry).get(key, f'default {json.dumps(getattr(entry, key))}')}"

@@ -1,4 +1,4 @@
-"""The kinds of numbers that keys take: each with its range, which pydantic holds, and that range in words."""
+"""The kinds of values that keys take: each with its range, which pydantic holds, and that range in words."""
 
 from typing import Annotated
 
@@ -26,3 +26,5 @@ SamplingTemperature = Annotated[float, Ge(0), Le(2), "between 0 and 2"]
 Seed = Annotated[int, Ge(0), Lt(2**64), "at least 0 and less than 2⁶⁴"]
 EntryName = Annotated[str, Predicate(lambda name: name.isascii() and name.replace("-", "_").isidentifier())]
 """A user-chosen name for an entry such as `refine.models.NAME`, which must be valid inside a dotted key."""
+ImportPath = Annotated[str, Predicate(lambda path: ":" in path), "an import path, such as my_module:name"]
+"""Names a function of the user's own (`raft_ray.config.import_paths`)."""

@@ -5,7 +5,9 @@ from enum import StrEnum
 
 from raft_ray.config.kinds import (
     DecayRate,
+    EntryName,
     Fraction,
+    ImportPath,
     NonNegativeFloat,
     NonNegativeInt,
     PositiveFloat,
@@ -113,6 +115,17 @@ class RehearsalKind(StrEnum):
     """The same answers, off-policy: the KL of the original model's next tokens to the student's on them."""
 
 
+class Response(StrEnum):
+    """The source of the response that the teacher scores for the KL."""
+
+    none = "none"
+    """The example never goes to the teacher."""
+    stored = "stored"
+    """The example's own answer."""
+    sampled = "sampled"
+    """The student samples it anew each time."""
+
+
 @dataclass
 class RehearsalConfig:
     """Rows of a second kind: general prompts, to which the student's answers shall stay as they were."""
@@ -189,12 +202,42 @@ class PoolConfig:
 
 
 @dataclass
+class StreamConfig:
+    """A stream of the user's own, whose examples are trained beside the table's."""
+
+    examples: ImportPath | None = None
+    """The function that writes the examples, as in `my_module:name`. It is required."""
+    rows: NonNegativeInt = 4
+    """The examples per step. 0 is off."""
+    cross_entropy: NonNegativeFloat = 0.0
+    """The weight of `distill.loss` on the examples' answers."""
+    kl: NonNegativeFloat = 0.0
+    """The weight of the KL from the teacher. Above 0, the run starts a teacher, whatever its method is."""
+    sampled: bool = True
+    """The KL is taken on a response that the student samples, for which the run starts rollouts. With false, it is
+    taken on the example's answer."""
+    max_new_tokens: PositiveInt = 128
+    """The token limit of a sampled response."""
+    teaches: bool | None = None
+    """The stream teaches something new, rather than holding the student to what it does. The damping frees the inputs
+    of a teaching stream and protects the others. Null is true if the stream has a cross-entropy."""
+
+    @property
+    def response(self) -> Response:
+        if not (self.rows and self.kl):
+            return Response.none
+        return Response.sampled if self.sampled else Response.stored
+
+
+@dataclass
 class DistillConfig:
     """Section `distill`: the method, its losses and their balance (Eqs. 5-12)."""
 
     method: Method = Method.raft
     target: Target = Target.auto
-    loss: Loss = Loss.ce
+    loss: Loss | ImportPath = Loss.ce
+    """The loss on answer tokens: one of these, or [your own](methods.md#your-own-stream-or-loss), as in
+    `my_module:name`."""
     temperature: PositiveFloat = 1.5
     """The softmax temperature T of teacher and student in the KL (Eqs. 8-10)."""
     top_k: PositiveInt = 512
@@ -220,7 +263,7 @@ class DistillConfig:
     rewordings: NonNegativeInt = 0
     """About how many messages that people might type are written for each short question. Those that lead back to
     their row are kept, and from the second epoch on, a row is asked in each of them in turn. `rewordings.jsonl` lists
-    them. A row with a teacher's context gets this many variants by rule instead. 0 is off."""
+    them. 0 is off."""
     ema_lag: bool = False
     """Take λ from the moving averages up to the step before. This departs from Eq. 11, and saves the second forward
     pass of a step whose graphs do not fit into memory together (`learner.graphs`)."""
@@ -235,3 +278,15 @@ class DistillConfig:
     """The reply to a question within the table's domain that no row answers. `distill.pool` trains it. Null
     trains none."""
     pool: PoolConfig = field(default_factory=PoolConfig)
+
+    streams: dict[EntryName, StreamConfig] = field(default_factory=dict)
+    """[Streams of your own](methods.md#your-own-stream-or-loss), by name."""
+
+    def own_streams(self, *responses: Response) -> list[StreamConfig]:
+        """Returns the entries of `streams` that have one of these kinds of response."""
+        return [stream for stream in self.streams.values() if stream.response in responses]
+
+    @property
+    def own_scored_rows(self) -> int:
+        """The examples of `streams` that the teacher scores in each step."""
+        return sum(stream.rows for stream in self.own_streams(Response.sampled, Response.stored))

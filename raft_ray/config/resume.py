@@ -33,7 +33,7 @@ _CHECKPOINT = {
     *("run.seed", "run.storage", "data.train", "data.limit", "learner.global_batch_size", "learner.optimizer"),
     *("data.turns", "data.system", "data.teaches"),
     *(f"model.{name}" for name in ("path", "adapter", "dtype", "thinking", "date")),
-    *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy")),
+    *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy", "streams")),
     *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "split", "forms")),
     *("distill.neighbours.rows", "distill.pool.rows", "distill.damping.rank", "run.earlier", "distill.earlier_rows"),
     *("eval.every", "eval.validation", "eval.validation_rows", "eval.table_rows", "eval.best_by"),
@@ -47,7 +47,7 @@ _FROM_FIRST_STEP = {
 }
 """Keys that cannot change after the first step. A moving average's bias correction needs its original β, and the
 teacher's prompts are part of the encoded rows."""
-_LOSS = ("distill.target", "distill.loss", "distill.off_policy")
+_LOSS = ("distill.target", "distill.loss", "distill.off_policy", "distill.streams")
 _RESOURCES = {"actors", "num_cpus", "num_gpus", "threads", "tokens", "timeout", "max_restarts", "max_failures"}
 # The keys of each section that do not affect the trained model.
 _WITHOUT_EFFECT = {

@@ -244,15 +244,15 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
 def as_named(distill: DistillConfig) -> DistillConfig:
     """Returns a copy of the `distill` settings with all additions to the method's standard form turned off.
 
-    These are a custom target or loss, rehearsal, neighbours, damping, rewordings, the pool, a drift budget, a λ of 0
-    and `off_policy`. A method that replays keeps its rehearsal.
+    These are a custom target or loss, rehearsal, neighbours, damping, rewordings, the pool, the user's own streams, a
+    drift budget, a λ of 0 and `off_policy`. A method that replays keeps its rehearsal.
     """
     rehearsal = distill.rehearsal if distill.method.spec.replay_weight else replace(distill.rehearsal, rows=0)
     is_changed = distill.balance is Balance.budget or distill.fixed_lambda == 0
     balance = Balance.ema if is_changed else distill.balance
     distill = _without_rehearsal(replace(distill, balance=balance))
     distill = replace(distill, rehearsal=rehearsal, rewordings=0, pool=replace(distill.pool, rows=0))
-    return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False)
+    return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False, streams={})
 
 
 def _without_rehearsal(distill: DistillConfig) -> DistillConfig:

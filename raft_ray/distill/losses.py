@@ -14,6 +14,7 @@ from torch import Tensor
 
 from raft_ray.config import Loss
 from raft_ray.distill.head_products import CHUNK_SIZE, prefers_sparse, selected_logits, sum_over_chunks
+from raft_ray.distill.own_loss import own_token_losses
 from raft_ray.models.head import Head
 
 MASS_POSITIONS = 64
@@ -201,7 +202,7 @@ def sft_loss(
     token_weight: Tensor,
     chunk_size: int = CHUNK_SIZE,
     head: Head | None = None,
-    loss: Loss = Loss.ce,
+    loss: Loss | str = Loss.ce,
     token_nats: list[Tensor] | None = None,
 ) -> Tensor:
     """Cross-entropy of the answer's tokens, Eq. 5.
@@ -212,7 +213,8 @@ def sft_loss(
         labels: [n] integer, the answer's tokens.
         token_weight: [n] float, see `token_weights`.
         chunk_size, head: as in `topk_kl_from_hidden`.
-        loss: what each token's cross-entropy is weighted with beside `token_weight`.
+        loss: what each token's cross-entropy is weighted with beside `token_weight`, or the import path of a function
+            that replaces it.
         token_nats: a list that receives the unweighted cross-entropy of the tokens, one tensor for each chunk.
 
     Returns a float32 scalar.
@@ -226,10 +228,12 @@ def sft_loss(
 
 
 def _weighted_cross_entropy(
-    loss: Loss, token_nats: list[Tensor], logits: Tensor, labels: Tensor, token_weight: Tensor
+    loss: Loss | str, token_nats: list[Tensor], logits: Tensor, labels: Tensor, token_weight: Tensor
 ) -> Tensor:
     losses = torch.nn.functional.cross_entropy(logits, labels.long(), reduction="none")
     token_nats.append(losses.detach())
+    if not isinstance(loss, Loss):
+        losses = own_token_losses(loss, logits, labels.long())
     if loss is Loss.dft:
         token_weight = token_weight * (-losses.detach()).exp()
     if loss is Loss.eaft:

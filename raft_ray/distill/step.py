@@ -94,6 +94,7 @@ def train_step(
     table = batches[0].stream
     uses_distillation = batches[0].responses is not None
     budget = balancer if isinstance(balancer, BudgetBalancer) else None
+    ema = balancer if uses_distillation and isinstance(balancer, EmaBalancer) else None
     holding_factor = budget.weight if budget else 1.0
     computed: list[tuple[MicroBatch, Tensor]] = []
 
@@ -126,6 +127,8 @@ def train_step(
         totals = {stream: Measures(*islice(sums, MEASURES)) for stream in measured}
         if wrong := [stream.name for stream, losses in totals.items() if not all(map(math.isfinite, losses))]:
             raise RaftError(f"losses must be finite, and those of {' and '.join(wrong)} are not; lower learner.lr")
+        if ema and totals[table].cross_entropy < 0:
+            raise RaftError("distill.loss: is negative, which would make λ negative; set distill.balance=fixed")
         return totals
 
     for batch in batches:
@@ -136,7 +139,6 @@ def train_step(
     # Each graph is made when its gradient is taken, and gone before the next.
     graphs: Iterable[Tensor] = map(counted, balanced)
     totals: dict[Stream, Measures[float]] | None = None
-    ema = balancer if uses_distillation and isinstance(balancer, EmaBalancer) else None
     if ema is None:
         weight = balancer.weight
     elif not ema.needs_losses:

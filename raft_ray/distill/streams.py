@@ -15,21 +15,9 @@ examples of all streams but the table.
 """
 
 from dataclasses import dataclass, replace
-from enum import StrEnum
 
-from raft_ray.config import Config
+from raft_ray.config import Config, Response
 from raft_ray.models.prompts import DOMAIN
-
-
-class Response(StrEnum):
-    """The source of the response that the teacher scores for the KL."""
-
-    none = "none"
-    """The example never goes to the teacher."""
-    stored = "stored"
-    """The example's own answer."""
-    sampled = "sampled"
-    """The student samples it anew each time."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -211,7 +211,7 @@ class Student(nn.Module):
         offloads: keep the tensors saved for the backward pass in host memory.
     """
 
-    def __init__(self, model: Any, temperature: float, loss: Loss = Loss.ce, *, offloads: bool = False) -> None:
+    def __init__(self, model: Any, temperature: float, loss: Loss | str = Loss.ce, *, offloads: bool = False) -> None:
         super().__init__()
         self.offloads = offloads
         self.loss = loss

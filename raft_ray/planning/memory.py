@@ -426,11 +426,12 @@ def microbatch_tokens(config: Config, length: int) -> int:
     learner, distill = config.learner, config.distill
     limit = max(learner.planned_tokens, length)
     # The scored rows of all streams are shared out together, so one rank may get more than its share of the table's.
-    scored = learner.global_batch_size + distill.rehearsal.rows + distill.neighbours.rows
+    scored = learner.global_batch_size + distill.rehearsal.rows + distill.neighbours.rows + distill.own_scored_rows
     table = min(learner.global_batch_size, -(-scored // learner.num_workers)) * length
     held = table if _keeps_graphs(config) else min(table, limit)
     # Further streams may fill a micro-batch of their own, or the table's prefix tree.
-    return max(held, limit) if distill.rehearsal.rows or distill.rewordings or config.run.earlier else held
+    has_others = distill.rehearsal.rows or distill.rewordings or distill.streams or config.run.earlier
+    return max(held, limit) if has_others else held
 
 
 def _keeps_graphs(config: Config) -> bool:

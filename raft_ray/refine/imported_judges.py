@@ -1,12 +1,10 @@
 """Judges of the user's own, which `refine.judges` and `refine.grader` name by import path, as in `my_judges:brief`."""
 
-import os
-import sys
 from collections.abc import Callable, Sequence
-from pkgutil import resolve_name
 from typing import Any
 
-from raft_ray.errors import ConfigError, RaftError, first_line
+from raft_ray.config.import_paths import import_function
+from raft_ray.errors import RaftError, first_line
 
 
 def is_import_path(name: str) -> bool:
@@ -24,18 +22,7 @@ def import_judge(path: str, key: str = "refine.judges") -> Callable[[Sequence[An
         ConfigError: if there is no such function. The judge raises `RaftError` if the function fails, or does not
             return a score from 0 to 1, or None, for each case.
     """
-    where = f"{key}={path}"
-    fix = "name a function of a module in this folder or of an installed package, as in my_judges:brief"
-    if path.startswith("__main__:"):
-        raise ConfigError(f"{where}: workers cannot import a script or notebook; {fix}")
-    if os.getcwd() not in sys.path:
-        sys.path.append(os.getcwd())
-    try:
-        function = resolve_name(path)
-    except Exception as error:
-        raise ConfigError(f"{where}: cannot be imported ({first_line(error)}); {fix}") from error
-    if not callable(function):
-        raise ConfigError(f"{where}: is no function; {fix}")
+    where, function = f"{key}={path}", import_function(path, key)
 
     def judge(cases: Sequence[Any]) -> list[float | None]:
         contract = "it must return a score from 0 to 1, or None, for each case"

@@ -20,7 +20,7 @@ def training_figures(run: Run) -> list[Figure | None]:
     """Plots the losses, their balance and the response length over the steps, with a line per method."""
     curve = partial(_curve, run.metrics, smooth=True)
     rehearsed = partial(_curve, _steps(run, lambda row: row.get("rehearsal_rows") != 0), smooth=True)
-    sft = "Cross-entropy on the answers trained on, nats per token; weighted by token with distill.loss=dft or eaft."
+    sft = "Cross-entropy on the answers trained on, nats per token; or the loss that distill.loss names."
     rehearsal = "Original model to student on answers to general prompts, with T²."
     replay = "Cross-entropy on the original model's answers to general prompts, nats per token."
     drift = "Top-K KL on the answers to rehearsal prompts at temperature 1, nats per token"

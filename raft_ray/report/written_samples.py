@@ -7,6 +7,7 @@ from raft_ray.evaluate.subset import subset
 from raft_ray.report.parts import Column, Example, Part
 from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.catalogue import STREAM_SOURCES
+from raft_ray.synthesis.own_streams import PREFIX, own_source
 from raft_ray.synthesis.rewording import REWORDINGS
 
 SAMPLES = 6
@@ -18,7 +19,8 @@ def written_samples(folder: Path) -> list[Part]:
     The texts, such as reworded questions, are read from the run folder `folder`. Each kind gets a heading.
     """
     parts: list[Part] = []
-    for source in (REWORDINGS, *STREAM_SOURCES):
+    own = (own_source(file.stem.removeprefix(PREFIX)) for file in sorted(folder.glob(f"{PREFIX}*.jsonl")))
+    for source in (REWORDINGS, *STREAM_SOURCES, *own):
         try:
             lines = [line for _, line in read_lines(folder / source.file)]
             examples = [_example(source.show(line)) for line in subset(lines, SAMPLES, 0)]

@@ -6,8 +6,8 @@ A message names its row by an id and has no answer of its own, so it follows eve
 from dataclasses import replace
 from functools import partial
 
+from raft_ray.config import Response
 from raft_ray.data import Row, RowTable
-from raft_ray.distill.streams import Response
 from raft_ray.review.corrections import DECLINE, EARLIER, Corrections
 from raft_ray.synthesis.interface import StreamSource, Synthesis, TextSource, WrittenTexts
 from raft_ray.synthesis.message_writer import askable_rows, message_check, messages_for

@@ -7,8 +7,8 @@ from pathlib import Path
 from pydantic import TypeAdapter, ValidationError
 
 from raft_ray.config import Config
-from raft_ray.distill.streams import Response, Stream, table_stream
-from raft_ray.errors import ConfigError, DataError, RaftError
+from raft_ray.distill.streams import Stream, table_stream
+from raft_ray.errors import DataError, RaftError
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.storage.files import write_whole
 from raft_ray.storage.json_files import read_json
@@ -16,30 +16,25 @@ from raft_ray.synthesis.earlier_rows import EARLIER_ROWS
 from raft_ray.synthesis.example_lines import encode_example, read_examples
 from raft_ray.synthesis.interface import StreamSource, Synthesis, TextSource
 from raft_ray.synthesis.neighbours import NEIGHBOURS
+from raft_ray.synthesis.own_streams import own_sources
 from raft_ray.synthesis.pool import POOL
 from raft_ray.synthesis.rehearsal_writer import REHEARSAL
 from raft_ray.synthesis.rewording import REWORDINGS
 
 FILE = "streams.json"
-STREAM_SOURCES: list[StreamSource] = [REHEARSAL, NEIGHBOURS, EARLIER_ROWS, POOL]
-"""The streams are written and numbered in this order. A program may append its own before it starts a run."""
+STREAM_SOURCES = (REHEARSAL, NEIGHBOURS, EARLIER_ROWS, POOL)
+"""The streams are written and numbered in this order. Those of `distill.streams` follow them."""
 
 _STREAMS = TypeAdapter(list[Stream])
 
 
-def planned_streams(config: Config) -> list[Stream]:
-    """Returns the streams that `config` turns on, beginning with the user's table.
+def _sources(config: Config) -> list[StreamSource]:
+    return [*STREAM_SOURCES, *own_sources(config)]
 
-    Raises:
-        ConfigError: if a stream needs a teacher or rollouts, which the training does not have.
-    """
-    streams = [stream for source in STREAM_SOURCES if (stream := source.stream(config)).rows]
-    for stream in streams:
-        if (stream.scored and not config.uses_rollouts) or (stream.response is Response.sampled and not config.samples):
-            raise ConfigError(
-                f"the stream {stream.name} has {stream.response} responses, for which this training lacks a teacher or "
-                "rollouts; set distill.method=raft with a λ above 0"
-            )
+
+def planned_streams(config: Config) -> list[Stream]:
+    """Returns the streams that `config` turns on, beginning with the user's table."""
+    streams = [stream for source in _sources(config) if (stream := source.stream(config)).rows]
     return [table_stream(config), *streams]
 
 
@@ -69,7 +64,7 @@ def wanted_sources(config: Config, streams: Sequence[Stream]) -> list[TextSource
     """Returns the sources of the texts that a training with `streams` uses, in the order in which they write."""
     names = {stream.name for stream in streams}
     rewordings = [REWORDINGS] if config.distill.rewordings else []
-    return [*rewordings, *(source for source in STREAM_SOURCES if source.name in names)]
+    return [*rewordings, *(source for source in _sources(config) if source.name in names)]
 
 
 def encode_stream(stream: Stream, synthesis: Synthesis, folder: Path, first: int) -> Iterator[EncodedRow]:

@@ -9,11 +9,11 @@ from itertools import chain, cycle, islice, zip_longest
 
 import numpy as np
 
-from raft_ray.config import Config, Teaches
+from raft_ray.config import Config, Response, Teaches
 from raft_ray.data.answer_kinds import KIND_SAMPLE
 from raft_ray.data.taught_rows import TaughtRow, as_rows
 from raft_ray.distill.order import RowOrder
-from raft_ray.distill.streams import Response, Stream
+from raft_ray.distill.streams import Stream
 from raft_ray.synthesis.example_lines import Line
 from raft_ray.synthesis.interface import StreamSource, Synthesis, WrittenTexts
 from raft_ray.synthesis.search import RowSearch

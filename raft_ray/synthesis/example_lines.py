@@ -15,9 +15,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from pydantic import BaseModel, Field, PositiveInt, ValidationError
+from pydantic import BaseModel, Field, JsonValue, PositiveInt, ValidationError
 
-from raft_ray.distill.streams import Response, Stream
+from raft_ray.config import Response
+from raft_ray.distill.streams import Stream
 from raft_ray.errors import DataError, RaftError
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRow
@@ -26,24 +27,35 @@ from raft_ray.storage.json_files import read_lines
 Line = dict[str, Any]
 
 
-class _Example(BaseModel, strict=True):
-    messages: list[dict[str, str]] = Field(min_length=1)
+class _Message(BaseModel, strict=True):
+    role: str
+    content: str
+
+
+class _Example(BaseModel, strict=True, extra="allow"):
+    __pydantic_extra__: dict[str, JsonValue] = Field(init=False)
+
+    messages: list[_Message] = Field(min_length=1)
     answer: str | None = None
     truncated: bool | None = None
     answer_tokens: PositiveInt | None = None
-    teacher: list[dict[str, str]] | None = None
+    teacher: list[_Message] | None = None
+
+
+def example_fault(line: object, stream: Stream) -> str | None:
+    """Returns what keeps `line` from being an example of `stream`, as a phrase, or None if it is one."""
+    try:
+        example = _Example.model_validate(line)
+    except ValidationError as error:
+        return f"has no valid `{next(iter(error.errors()[0]['loc']), 'messages')}`"
+    return "has no `answer`" if example.answer is None and _needs_answer(stream) else None
 
 
 def read_examples(path: Path, stream: Stream) -> Iterator[Line]:
     """Yields the lines of a stream's file. Raises `RaftError` for a line that is no example of `stream`."""
-    fix = "put the file back as it was, or start anew with --run-dir"
     for where, line in read_lines(path):
-        try:
-            example = _Example.model_validate(line)
-        except ValidationError as error:
-            raise RaftError(f"{where}: has no valid `{error.errors()[0]['loc'][0]}`; {fix}") from error
-        if example.answer is None and _needs_answer(stream):
-            raise RaftError(f"{where}: has no `answer`; {fix}")
+        if fault := example_fault(line, stream):
+            raise RaftError(f"{where}: {fault}; put the file back as it was, or start anew with --run-dir")
         yield line
 
 

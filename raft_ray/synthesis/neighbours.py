@@ -25,12 +25,12 @@ from typing import NamedTuple
 
 import regex
 
-from raft_ray.config import Config
+from raft_ray.config import Config, Response
 from raft_ray.data import Row
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.general import general_facts
 from raft_ray.data.table_language import table_language
-from raft_ray.distill.streams import Response, Stream
+from raft_ray.distill.streams import Stream
 from raft_ray.generation.embed import make_embedder, unit_vectors
 from raft_ray.generation.requests import Completion, Request
 from raft_ray.matching.key_facts import content_words, invented_facts, states

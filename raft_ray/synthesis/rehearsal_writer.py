@@ -8,10 +8,10 @@ so later runs of the same model take it from the user's cache.
 import math
 from pathlib import Path
 
-from raft_ray.config import Config
+from raft_ray.config import Config, Response
 from raft_ray.config.references import shown
 from raft_ray.config.resume import stored_settings
-from raft_ray.distill.streams import Response, Stream
+from raft_ray.distill.streams import Stream
 from raft_ray.errors import DataError, RaftError
 from raft_ray.generation.embed import make_embedder
 from raft_ray.generation.requests import Request

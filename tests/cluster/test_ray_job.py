@@ -15,13 +15,20 @@ import pytest
 from http_status import status_of
 from listener import Listener, Said, once
 from ray_head import BIN, ROOT, Head, running_head
-from run_files import outcome
+from run_files import lines, outcome
 from tenacity import retry, stop_after_delay, wait_fixed
 
 from actors.distill.storage import locate
 from raft_ray.config import Config, settings
 from raft_ray.runs.records import steps_done
 from raft_ray.system.announce import VARIABLE
+
+OWN_METHOD = [
+    *("distill.method=sft", "run.baselines=[]", "refine.enabled=false", "eval.enabled=false"),
+    *(f"{role}.num_cpus=0.25" for role in ("rollout", "teacher", "learner")),
+    "distill.loss=examples.own_method:focal",
+    "distill.streams.plain={examples: 'examples.own_method:plain_words', rows: 2, kl: 0.5, max_new_tokens: 8}",
+]
 
 
 @pytest.fixture(scope="module")
@@ -44,9 +51,10 @@ def run_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def jobs(head: Head, run_dir: Path, hub_model: str) -> dict[str, CompletedProcess[str]]:
-    """What four jobs that run side by side have come to."""
+    """What five jobs that run side by side have come to."""
     arguments = {
         "good": [f"model.path={hub_model}", "--run-dir", str(run_dir)],
+        "own method": [*OWN_METHOD, "--run-dir", f"{run_dir}-own"],
         "bad config": ["learner.lrr=1"],
         "too large": ["rollout.actors=40", "--run-dir", f"{run_dir}-too-large"],
         "no memory": ["rollout.kv_cache_gib=100000", "--run-dir", f"{run_dir}-no-memory"],
@@ -71,6 +79,17 @@ def test_a_submitted_job_runs_the_smoke_preset_to_its_report(
     evaluation = json.loads((run_dir / "eval.json").read_text())
     assert set(evaluation["methods"]) == {"base", "sft", "raft"}
     assert [json.loads(line)["step"] for line in (run_dir / "metrics.jsonl").read_text().splitlines()] == [0, 1, 2]
+
+
+def test_a_job_trains_a_loss_and_a_sampled_stream_from_its_working_directory(jobs, run_dir):
+    assert jobs["own method"].returncode == 0, jobs["own method"].stdout + jobs["own method"].stderr
+    steps = lines(Path(f"{run_dir}-own", "metrics.jsonl"))
+
+    assert len(steps) == 3
+    for step in steps:
+        assert (step["own_plain_rows"], step["kl_loss"]) == (2, None)
+        assert step["own_plain_kl"] > 0
+        assert step["loss"] == pytest.approx(step["sft_loss"] + 0.5 * step["own_plain_kl"])
 
 
 def test_a_job_with_a_bad_config_fails_with_one_line_and_exit_code_2(jobs: dict[str, CompletedProcess[str]]) -> None:

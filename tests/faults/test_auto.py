@@ -18,7 +18,6 @@ from raft_ray.config import DEFAULT_MODEL, settings
 from raft_ray.config.scope import Scope
 from raft_ray.distill.reference import read_reference_trial
 from raft_ray.runs.measured_rate import read_rate
-from raft_ray.synthesis import catalogue
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 
@@ -70,7 +69,7 @@ def test_a_run_that_samples_on_prose_chooses_stores_and_resumes_exactly(tmp_path
 
 
 def test_terse_facts_become_another_models_sentences_and_are_trained_with_an_own_stream_and_without_sampling(
-    tmp_path, capsys, monkeypatch
+    tmp_path, capsys
 ):
     places = {"Henry Knox": "Thomaston", "Helen Keller": "Easton", "Frank Baum": "Hollywood", "Ada Byron": "London"}
     rows = (f"Where did {name} die?,{place}\n" for name, place in places.items())
@@ -79,7 +78,7 @@ def test_terse_facts_become_another_models_sentences_and_are_trained_with_an_own
     keys += [f"refine.fallback_model={DEFAULT_MODEL}", "refine.entailment_model=null", "refine.attempts=1"]
     keys += ["eval.facts_rows=0", "distill.neighbours.rows=0", "distill.rehearsal.max_drift=1e-12"]
     keys += ["learner.lr=1e-5", "learner.measure_lr=true"]
-    monkeypatch.setattr(catalogue, "STREAM_SOURCES", [*catalogue.STREAM_SOURCES, *own_stream.SOURCES])
+    keys += own_stream.KEYS
     whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
 
     told = " ".join(capsys.readouterr().out.split())
@@ -89,9 +88,9 @@ def test_terse_facts_become_another_models_sentences_and_are_trained_with_an_own
     metrics = lines(whole / "metrics.jsonl")
     assert metrics[0]["lr"] == pytest.approx(read_rate(whole)) != settings.load(str(whole)).learner.lr
     for step in metrics:
-        assert (step["greetings_rows"], step["kl_loss"], "farewells_rows" in step) == (3, None, False)
+        assert (step["own_greetings_rows"], step["kl_loss"], "own_farewells_rows" in step) == (3, None, False)
         held = settings.load(str(whole)).distill.rehearsal.weight * step["rehearsal_kl"]
-        assert step["loss"] == pytest.approx(step["sft_loss"] + 0.5 * step["greetings_ce"] + held)
+        assert step["loss"] == pytest.approx(step["sft_loss"] + 0.5 * step["own_greetings_ce"] + held)
     assert not list(whole.glob("logs/rollout*"))
     assert not (whole / "teacher.json").exists()
 

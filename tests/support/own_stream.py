@@ -1,9 +1,10 @@
 """Two streams from outside the package, which share one pool of messages about the rows."""
 
-from functools import partial
-
-from raft_ray.distill.streams import Stream
-from raft_ray.synthesis.interface import StreamSource, WrittenTexts
+KEYS = [
+    f"distill.streams.{name}={{examples: 'own_stream:{name}', rows: 3, cross_entropy: 0.5}}"
+    for name in ("greetings", "farewells")
+]
+"""The second stream gets no examples."""
 
 
 def write_pool(synthesis):
@@ -15,14 +16,14 @@ def write_pool(synthesis):
     ]
 
 
-def write(greeting, synthesis):
+def beginning_with(greeting, synthesis):
     pool = synthesis.once(write_pool)
-    lines = [line | {"answer_tokens": 2} for line in pool if line["messages"][0]["content"].startswith(greeting)]
-    return WrittenTexts(lines, f"{len(lines)} messages")
+    return [line | {"answer_tokens": 2} for line in pool if line["messages"][0]["content"].startswith(greeting)]
 
 
-SOURCES = [
-    StreamSource(name, "Greetings.", partial(write, greeting), lambda config: Stream(rows=3, cross_entropy=0.5))
-    for name, greeting in (("greetings", "Hello."), ("farewells", "Goodbye."))
-]
-"""The second one writes no lines."""
+def greetings(synthesis):
+    return beginning_with("Hello.", synthesis)
+
+
+def farewells(synthesis):
+    return beginning_with("Goodbye.", synthesis)

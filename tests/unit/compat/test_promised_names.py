@@ -22,6 +22,7 @@ PROMISED = {
     **dict.fromkeys(("generation.requests:Completion", "generation.requests:Request", "models.chat:Chat"), ""),
     **{f"models.prompts:{name}": "" for name in ("EncodedRow", "PromptEncoder", "load_teacher_template")},
     **dict.fromkeys(("refine.refiner:Refiner", "refine.refiner:unrefined", "refine.roles:load_templates"), ""),
+    "synthesis.interface:Synthesis": "rows",
     "refine.judges:Case": "question gold candidate",
 }
 

@@ -3,8 +3,7 @@
 import pytest
 
 from raft_ray.compare.plan import plan
-from raft_ray.config import Method, Target, settings
-from raft_ray.distill.streams import Response
+from raft_ray.config import Method, Response, Target, settings
 from raft_ray.synthesis.catalogue import planned_streams
 
 BATCH = "learner.global_batch_size=6"

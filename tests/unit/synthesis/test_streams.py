@@ -1,6 +1,5 @@
 """The examples of a stream, and streams that a program adds."""
 
-from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -12,12 +11,16 @@ from scripted_writer import CAPITALS, scripted
 from actors.distill.damping_task import rows_by_role
 from actors.runtime.progress import Bars
 from actors.training_rows import encode_rows_and_texts
-from raft_ray.distill.streams import Response, Stream
+from raft_ray.checks import check
+from raft_ray.config import Response, settings
+from raft_ray.distill.streams import Stream
 from raft_ray.errors import ConfigError, DataError, RaftError
+from raft_ray.report.written_samples import written_samples
 from raft_ray.storage.json_files import write_lines
-from raft_ray.synthesis.catalogue import STREAM_SOURCES, encode_stream, planned_streams, training_streams
+from raft_ray.synthesis.catalogue import encode_stream, planned_streams, training_streams
 from raft_ray.synthesis.example_lines import encode_example
 from raft_ray.synthesis.interface import store_texts
+from raft_ray.synthesis.own_streams import own_sources
 
 pytestmark = pytest.mark.usefixtures("workspace")
 
@@ -30,13 +33,6 @@ SAMPLED = Stream(name="sampled", response=Response.sampled, max_new_tokens=8).ho
 @pytest.fixture
 def synthesis():
     return scripted(CAPITALS, pytest.fail, "distill.method=sft")
-
-
-@pytest.fixture
-def own_sources():
-    STREAM_SOURCES.extend(own_stream.SOURCES)
-    yield own_stream.SOURCES
-    del STREAM_SOURCES[-len(own_stream.SOURCES) :]
 
 
 def test_the_stream_decides_what_becomes_of_an_answer(synthesis):
@@ -78,15 +74,14 @@ def test_an_example_must_fit_the_context(synthesis):
         list(encode_stream(HELD, synthesis, Path(), 0))
 
 
-def test_streams_from_outside_share_a_pool_and_one_without_lines_is_off(synthesis, own_sources, tiny_model):
-    synthesis.written["rewordings"] = [{"question": question} for question in CAPITALS]
-    for source in own_sources:
+def test_streams_from_outside_share_a_pool_and_one_without_lines_is_off(tiny_model):
+    synthesis = scripted(CAPITALS, pytest.fail, "distill.method=sft", *own_stream.KEYS)
+    for source in own_sources(synthesis.config):
         store_texts(source, synthesis, Path(), has_begun=False)
-        synthesis.written.pop("rewordings", None)  # The pool is not written again.
     prepared = SimpleNamespace(folder=str(tiny_model), tokens=None)
     made = encode_rows_and_texts(prepared, synthesis, Bars(Console()), Path(), Path(), "")
 
-    assert [stream.name for stream in made.streams] == ["domain", "greetings"]
+    assert [stream.name for stream in made.streams] == ["domain", "own_greetings"]
     assert {each.row for each in made.order.batch_of(0)} == {0, 1, 2, 3}
     assert rows_by_role(made.encoded, made.streams) == ([0, 1, 2, 3], [], [])
     assert rows_by_role(made.encoded, [made.streams[1].holding(1.0)]) == ([], [2, 3], [])
@@ -94,8 +89,57 @@ def test_streams_from_outside_share_a_pool_and_one_without_lines_is_off(synthesi
     made.write_records(Path())
     assert training_streams(synthesis.config, Path(), has_begun=True) == made.streams
 
+    assert "Hello. " in str(written_samples(Path()))
 
-def test_a_stream_that_needs_a_teacher_is_refused_without_one(synthesis, own_sources):
-    STREAM_SOURCES[-1] = replace(own_sources[-1], settings=lambda config: replace(HELD, rows=1))
-    with pytest.raises(ConfigError, match="farewells"):
-        planned_streams(synthesis.config)
+
+@pytest.mark.parametrize(
+    ("loss", "response", "roles"),
+    [
+        ("cross_entropy: 1", Response.none, (False, False)),
+        ("kl: 1, sampled: false", Response.stored, (True, False)),
+        ("kl: 1, max_new_tokens: 300", Response.sampled, (True, True)),
+    ],
+)
+def test_the_teacher_and_the_rollouts_start_if_an_own_stream_needs_them(loss, response, roles):
+    config = settings.load("sft", [f"distill.streams.metrics={{examples: 'own_stream:greetings', {loss}}}"])
+    _, own = planned_streams(config)
+
+    assert (own.name, own.response, own.teaches) == ("own_metrics", response, response is Response.none)
+    assert (config.uses_rollouts, config.samples) == roles
+    assert (config.longest_rollout == 300) == config.samples
+    assert not settings.for_method(config, "raft").distill.streams
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "What is rain?",
+        {"messages": CHAT},
+        LINE | {"messages": [{"text": "Hi"}]},
+        LINE | {"source": Path()},
+        LINE | {"answer": "Water that falls. " * 200},
+    ],
+)
+def test_a_bad_example_of_an_own_stream_is_refused_by_its_number(line, monkeypatch):
+    monkeypatch.setattr(own_stream, "greetings", lambda synthesis: [LINE, line])
+    synthesis = scripted(CAPITALS, pytest.fail, *own_stream.KEYS)
+
+    with pytest.raises(DataError, match=r"^distill\.streams\.greetings\.examples=\S+ example 2"):
+        store_texts(own_sources(synthesis.config)[0], synthesis, Path(), has_begun=False)
+    assert not Path("own_greetings.jsonl").exists()
+
+
+@pytest.mark.parametrize(
+    ("override", "key"),
+    [
+        ("distill.streams.a.kl=1", "distill.streams.a.examples"),
+        ("distill.streams.a={examples: greetings, kl: 1}", "distill.streams.a.examples=greetings"),
+        ("distill.streams.a={examples: 'own_stream:absent', kl: 1}", "distill.streams.a.examples=own_stream:absent"),
+        ("distill.streams.a.examples=own_stream:greetings", "distill.streams.a: "),
+        ("distill.loss=own_stream:absent", "distill.loss=own_stream:absent"),
+        ("distill.loss=dtf", "distill.loss=dtf"),
+    ],
+)
+def test_an_unusable_stream_or_loss_is_refused_before_the_run(override, key):
+    with pytest.raises(ConfigError, match=f"^{key}"):
+        check(settings.load("smoke", [override]))
