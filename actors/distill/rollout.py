@@ -4,6 +4,8 @@ Its only state is that version. It serves nothing before it has loaded one, also
 pipeline decides when it takes up a new one: between two batches, or with `sync.in_flight` between two tokens of one.
 """
 
+from __future__ import annotations
+
 import threading
 from collections.abc import Sequence
 from dataclasses import replace

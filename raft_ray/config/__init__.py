@@ -249,5 +249,6 @@ class Config:
     @property
     def longest_rollout(self) -> int:
         """The largest number of tokens that the student may generate for a prompt of any stream."""
-        streams = (self.distill.rehearsal, *self.distill.own_streams(Response.sampled))
-        return max([self.rollout.max_new_tokens, *(stream.max_new_tokens for stream in streams if stream.rows)])
+        rehearsal = self.distill.rehearsal
+        own = (stream.max_new_tokens for stream in self.distill.own_streams(Response.sampled))
+        return max(self.rollout.max_new_tokens, rehearsal.max_new_tokens if rehearsal.rows else 0, *own)
