@@ -5,8 +5,8 @@ import json
 import shutil
 
 import pytest
-from released import FIRST, RELEASES, WITH_CASES, contents, unpack, unpack_case
-from released.record import CASES, KEYS
+from released import FIRST, RELEASES, contents, recorded_cases, unpack, unpack_case
+from released.record import KEYS
 from run_files import lines
 
 from actors.compare import compare
@@ -32,8 +32,7 @@ def test_an_interrupted_run_goes_on_at_its_checkpoint(release, tmp_path):
     assert (folder / "model" / "model.safetensors").exists()
 
 
-@pytest.mark.parametrize("release", WITH_CASES)
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize(("release", "name"), recorded_cases())
 def test_an_interrupted_run_of_another_kind_goes_on_and_stores_its_rows(release, name, tmp_path, monkeypatch):
     monkeypatch.chdir(case := unpack_case(release, name, tmp_path))
     shutil.rmtree("raft-ray-rows", ignore_errors=True)

@@ -26,6 +26,15 @@ def unpack_case(release, name, folder):
     return folder / name
 
 
+def recorded_cases():
+    """Returns the release and the name of each recorded case. An earlier release may have fewer cases."""
+    found = set()
+    for release in WITH_CASES:
+        with tarfile.open(FOLDER / release / "cases.tar.xz") as archive:
+            found |= {(release, name.split("/")[1]) for name in archive.getnames() if "/" in name}
+    return sorted(found)
+
+
 def contents(folder, pattern="**/*"):
     """Returns the bytes of a folder's files by their relative paths."""
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.glob(pattern) if path.is_file()}

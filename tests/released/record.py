@@ -123,7 +123,20 @@ def record_windows(work, kept):
     record_case(work, kept, "smoke", *KEYS, *keys)
 
 
-CASES = {"auto": record_auto, "documents": record_documents, "added": record_added, "windows": record_windows}
+def record_budget(work, kept):
+    keys = ["distill.balance=budget", "distill.drift_budget=1e-4", "distill.rehearsal.rows=2", "learner.lr=1e-3"]
+    keys += ["distill.rehearsal.prompts=builtin", "distill.rehearsal.max_new_tokens=12", "refine.enabled=false"]
+    keys += ["distill.rehearsal.count=5", "distill.target=gold", "sync.max_staleness=0", "eval.enabled=false"]
+    record_case(work, kept, "smoke", *KEYS, *keys)
+
+
+CASES = {
+    "auto": record_auto,
+    "documents": record_documents,
+    "added": record_added,
+    "windows": record_windows,
+    "budget": record_budget,
+}
 
 
 def pack(folder, archive):
