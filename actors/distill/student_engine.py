@@ -2,18 +2,21 @@
 
 import logging
 from collections.abc import Callable
+from copy import deepcopy
 from functools import partial
 from typing import Any
 from unittest.mock import patch
 
 import torch
+from pydantic import ValidationError
 
 from actors.distill.optimizer import make_optimizer
 from raft_ray import models
 from raft_ray.config import Config, Offload
+from raft_ray.config.library_options import with_options
 from raft_ray.distill.pass_sizes import measure_costs
 from raft_ray.distill.student import Student, as_trained, beneath_adapter, training_dtype
-from raft_ray.errors import ModelError
+from raft_ray.errors import ConfigError, ModelError, first_line
 from raft_ray.models.damped_adapter import Bases, set_bases
 from raft_ray.models.devices import free_bytes
 from raft_ray.models.fused_layers import fuse_layers, try_fusing
@@ -171,6 +174,9 @@ def make_engine(
         "checkpoint": {"load_universal": universal},
         "steps_per_print": 10**9,
     }
+    if learner.deepspeed:
+        settings = with_options(settings, learner.deepspeed)
+        _check_settings(settings)
     model.train()
     student = Student(
         model, config.distill.temperature, config.distill.loss, offloads=Offload.activations in learner.offload
@@ -201,6 +207,20 @@ def make_engine(
     if half and learner.zero_stage > 0:
         dither_masters(student, learner.zero_stage)
     return engine
+
+
+def _check_settings(settings: dict[str, Any]) -> None:
+    """Raises `ConfigError` if DeepSpeed refuses the settings that include `learner.deepspeed`."""
+    from deepspeed import DeepSpeedConfig
+
+    try:
+        DeepSpeedConfig(deepcopy(settings))
+    except ValidationError as error:
+        first = error.errors()[0]
+        said = "".join(f"{name}: " for name in first["loc"]) + first["msg"]
+        raise ConfigError(f"learner.deepspeed: DeepSpeed refuses {said}; correct that option") from error
+    except Exception as error:  # DeepSpeed also refuses by assertions and by errors of its own.
+        raise ConfigError(f"learner.deepspeed: DeepSpeed refuses it: {first_line(error)}; correct that") from error
 
 
 def dither_masters(student: Student, zero_stage: int) -> None:

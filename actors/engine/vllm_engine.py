@@ -10,9 +10,10 @@ import gc
 import os
 import tempfile
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
+from inspect import signature
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
 
@@ -34,7 +35,10 @@ from actors.engine.support import check_imports
 from actors.runtime.cluster import use_threads
 from raft_ray import models
 from raft_ray.config import Dtype, LoraConfig, ModelConfig, RolloutConfig, SyncBackend
-from raft_ray.errors import RaftError, first_line
+from raft_ray.config.keys import nearest
+from raft_ray.config.library_options import with_options
+from raft_ray.config.references import shown
+from raft_ray.errors import ConfigError, RaftError, first_line
 from raft_ray.generation.requests import SampledTokens
 from raft_ray.models import rope
 from raft_ray.models.adapters import FIELDS
@@ -63,6 +67,16 @@ def gpu_start_lock() -> FileLock:
     """
     gpus = os.environ.get("CUDA_VISIBLE_DEVICES", "").replace("/", "-")
     return FileLock(Path(tempfile.gettempdir(), f"raft-ray-gpu-{gpus}.lock"))
+
+
+def _check_option_names(options: Iterable[str]) -> None:
+    """Raises `ConfigError` for a name in `rollout.vllm` that the installed vLLM does not know."""
+    from vllm import LLM, EngineArgs
+
+    known = {*signature(LLM).parameters, *signature(EngineArgs).parameters}
+    for name in options:
+        if name not in known:
+            raise ConfigError(f"rollout.vllm.{name}: vLLM has no such option{nearest(name, known) or '; leave it out'}")
 
 
 class FairLock:
@@ -159,6 +173,7 @@ class Engine:
             fuse_norms()
         gc.freeze()
         gc.enable()
+        _check_option_names(resources.vllm)
         tokenizer, self._stop_ids = tokenizer_folder(folder), models.load_chat(folder, model).stop_ids
         text = models.load_config(folder, model).get_text_config()
         if not on_gpu and is_large(text):
@@ -187,7 +202,7 @@ class Engine:
                 # vLLM refuses to start if a part of its share is held by another program, such as a desktop.
                 free, total = torch.cuda.mem_get_info()
                 share = min(share, FREE_SHARE * free / total)
-            self.llm = LLM(
+            options = dict(  # noqa: C408
                 model=folder,
                 tokenizer=tokenizer,
                 # Mistral's repositories have the model a second time in a format of their own, which vLLM prefers.
@@ -227,14 +242,21 @@ class Engine:
                 max_lora_rank=min(rank for rank in get_args(MaxLoRARanks) if adapter is None or rank >= adapter.rank),
                 lora_target_modules=layers or None,
             )
-        except ValueError as error:
+            self.llm = LLM(**with_options(options, resources.vllm))
+        except (ValueError, TypeError) as error:
             if adapter and "LoRA" in str(error):
                 raise RaftError(f"sync.adapter=hot: {first_line(error)}; set sync.adapter=merged") from error
             if "failed to be inspected" in str(error):
                 check_imports(folder, model)
             if isinstance(error, ValidationError):  # Its last line is only a URL.
-                raise RaftError(f"vLLM refuses its settings: {error.errors()[0]['msg']}") from error
+                first = error.errors()[0]
+                said = "".join(f"{name}: " for name in first["loc"]) + first["msg"]
+                hint = "; check rollout.vllm" * bool(resources.vllm)
+                raise RaftError(f"vLLM refuses its settings: {said}{hint}") from error
             if not any(words in str(error) for words in ("KV cache", "cache blocks")):
+                if resources.vllm:
+                    given = f"rollout.vllm={shown(resources.vllm)}"
+                    raise RaftError(f"{given}: vLLM fails to start ({first_line(error)}); check these") from error
                 raise
             value = resources.gpu_memory_utilization if on_gpu else resources.kv_cache_gib
             key = f"rollout.{'gpu_memory_utilization' if on_gpu else 'kv_cache_gib'}={value:g}"

@@ -197,7 +197,7 @@ class EvalActor:
     def cache_key(self) -> list[Any]:
         """Returns the loaded model's identity, vLLM settings and chat format, as a cache key for its answers."""
         rollout, prompt = self.config.rollout, self.chat.prompt([{"role": "user", "content": "?"}])
-        engine = [VLLM, rollout.num_gpus > 0, rollout.tensor_parallel]
+        engine = [VLLM, rollout.num_gpus > 0, rollout.tensor_parallel, *shown(rollout.vllm).items()]
         return [shared_identity(self.loaded, self.config.model), engine, prompt]
 
     def complete(self, requests: Sequence[Request], sampling: Sampling) -> list[Completion]:

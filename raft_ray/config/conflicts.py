@@ -23,6 +23,7 @@ from raft_ray.config import (
     SyncBackend,
 )
 from raft_ray.config.keys import assigned
+from raft_ray.config.library_options import reserved_options
 from raft_ray.system.hub import has_ending
 
 LARGEST_ADAPTER = 512
@@ -34,7 +35,17 @@ _GIVEN = "where trajectories are given (distill.off_policy, distill.rehearsal.ki
 def conflicts(config: Config) -> Iterator[str]:
     """Yields an error message for each combination of incompatible settings, naming the keys and the fix."""
     config = replace(config, sync=config.sync.fallback)  # `auto` chooses only what the other keys allow.
-    for rules in (_evaluations, _data, _learners, _adapters, _answers, _protections, _own_streams, _engines):
+    for rules in (
+        _evaluations,
+        _data,
+        _learners,
+        _adapters,
+        _answers,
+        _protections,
+        _own_streams,
+        _engines,
+        reserved_options,
+    ):
         for message in rules(config):
             if "$reset" in message:
                 key = message.partition(":")[0].removeprefix("$")

@@ -105,7 +105,7 @@ def takes(kind: Any) -> str:
         return f"a mapping from names to sections, such as {{mine: {{{next(iter(hints(entry)))}: ...}}}}"
     words = {
         list: "a list, such as [a, b]",
-        dict: "a mapping, such as {sft: {learner: {lr: 1e-4}}}",
+        dict: "a mapping, such as {name: value}",
         int: "a whole number",
         float: "a number",
         bool: "true or false",
@@ -136,7 +136,6 @@ _FOREIGN_NAMES = {
     "learner.max_tokens_per_microbatch": "gradient_accumulation_steps micro_batch_size ppo_micro_batch_size_per_gpu",
     "learner.num_workers": "n_gpus_per_node",
     "learner.warmup_steps": "warmup_ratio",
-    "learner.zero_stage": "deepspeed",
     "model.context": "max_length max_model_len max_seq_length",
     "model.dtype": "bf16 fp16 torch_dtype",
     "model.path": "model_name model_name_or_path",

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from typing import Any
 
 from raft_ray.config.kinds import (
     DecayRate,
@@ -172,6 +173,9 @@ class RolloutConfig:
     """The number of engine crashes on a rollout batch after which its rows are retried one by one. A row that causes
     another crash is quarantined (`quarantined.jsonl`), and the run continues without it. This is also the number of
     retries after a crash in stage 1 and the evaluation."""
+    vllm: dict[str, Any] = field(default_factory=dict)
+    """[Options of vLLM](clusters.md#options-of-vllm-and-deepspeed) under its own names, as in `{max_num_seqs: 64}`.
+    They apply to every engine of the run."""
 
 
 @dataclass
@@ -347,6 +351,9 @@ class LearnerConfig:
     """A row is learned once the student gives its whole answer this probability in two epochs in a row. It is then
     left out of more and more epochs, and the training ends soon after all rows are learned, unless `eval.every` is
     set. Null trains every row in every epoch."""
+    deepspeed: dict[str, Any] = field(default_factory=dict)
+    """[Options of DeepSpeed](clusters.md#options-of-vllm-and-deepspeed) under its own names, as in
+    `{zero_optimization: {overlap_comm: false}}`."""
 
     @property
     def planned_tokens(self) -> int:

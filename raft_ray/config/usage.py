@@ -29,7 +29,7 @@ def unread(config: Config) -> dict[str, str]:
     resources = ("num_cpus", "num_gpus", "threads", "timeout", "max_restarts", "max_failures")
     elsewhere = {f"{role}.{name}" for role in ("rollout", "teacher") for name in resources}
     elsewhere |= {f"rollout.{name}" for name in ("tensor_parallel", "kv_cache_gib", "gpu_memory_utilization")}
-    elsewhere |= {"teacher.tokens", "refine.models", "refine.entailment_model"}
+    elsewhere |= {"rollout.vllm", "teacher.tokens", "refine.models", "refine.entailment_model"}
     if config.refine.enabled and config.refine.gap:
         elsewhere |= {"teacher.actors", "teacher.path", "teacher.template", "teacher.on_long_reference"}
     if config.uses_rollouts:  # Teachers score given trajectories that far ahead.

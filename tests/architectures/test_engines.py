@@ -52,9 +52,9 @@ def make_engine(ray_cluster: None, quick_engines: None) -> Iterator[Callable[...
         gc.collect()
         cleanup_dist_env_and_memory()
 
-    def make(folder: Path, kv_cache_gib: float = 0.125, **more: Any) -> Engine:
+    def make(folder: Path, kv_cache_gib: float = 0.125, vllm: Any = (), **more: Any) -> Engine:
         end()
-        resources = RolloutConfig(kv_cache_gib=kv_cache_gib)
+        resources = RolloutConfig(kv_cache_gib=kv_cache_gib, vllm=dict(vllm))
         made.append(Engine(str(folder), FLOAT32, resources, context=CONTEXT, **more))
         return made[0]
 
@@ -169,6 +169,18 @@ def test_an_architecture_whose_adapters_vllm_does_not_serve_is_refused_when_its_
     folder = write_model("bloom", tmp_path)
     with pytest.raises(RaftError, match=r"^sync\.adapter=hot: .* does not support LoRA.*; set sync\.adapter=merged$"):
         make_engine(folder, weight_sync=SyncBackend.object_store, adapter=LORA)
+
+
+def test_options_reach_vllm_and_a_wrong_one_is_named(make_engine):
+    folder = Path(models.resolve(models.TINY))
+    engine = make_engine(folder, vllm={"max_num_seqs": 3})
+    assert engine.llm.llm_engine.vllm_config.scheduler_config.max_num_seqs == 3
+    assert len(engine.generate([PROMPT] * 5, max_new_tokens=2, temperature=0)) == 5
+
+    with pytest.raises(RaftError, match=r"^rollout\.vllm\.max_num_seq: .*max_num_seqs"):
+        make_engine(folder, vllm={"max_num_seq": 3})
+    with pytest.raises(RaftError, match=r"^rollout\.vllm=.*max_num_seqs"):
+        make_engine(folder, vllm={"max_num_seqs": "many"})
 
 
 def test_a_router_of_two_names_has_its_weights_by_one(make_engine: Callable[..., Engine], tmp_path: Path) -> None:

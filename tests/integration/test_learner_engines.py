@@ -337,3 +337,26 @@ def test_a_replayed_step_gives_deepspeed_the_gradient_of_the_eager_one(make_conf
 
     assert replayed == pytest.approx(eager, rel=1e-3)
     assert replays == 3  # The comparison, and the two steps.
+
+
+def zero_settings(config, misspelt, folder, store):
+    from actors.distill.student_engine import make_engine
+
+    os.environ |= {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "1"}
+    torch.distributed.init_process_group("gloo", init_method=f"file://{store}", rank=0, world_size=1)
+    with pytest.raises(RaftError, match=r"^learner\.deepspeed: .*reduce_bucket"):
+        make_engine(misspelt, folder)
+    engine = make_engine(config, folder)
+    return engine.zero_optimization_stage(), engine.zero_reduce_bucket_size()
+
+
+def test_options_reach_deepspeed_beside_the_runs_own_and_a_wrong_one_is_named(make_config, tmp_path):
+    from actors.runtime.cluster import actor_options
+
+    configs = [
+        make_config(tmp_path, "learner.zero_stage=2", f"learner.deepspeed.zero_optimization.{name}=4096")
+        for name in ("reduce_bucket_size", "reduce_bucket")
+    ]
+    run = ray.remote(max_calls=1)(zero_settings).options(**actor_options(num_cpus=0, num_gpus=0, threads=1))
+
+    assert ray.get(run.remote(*configs, resolve(TINY), tmp_path / "store"), timeout=300) == (2, 4096)
