@@ -23,7 +23,7 @@ from raft_ray.matching.code import marked_results
 from raft_ray.matching.hidden_context import speaks_of_hidden_context
 from raft_ray.matching.normalise import count_words
 from raft_ray.matching.worked_solutions import without_numbering
-from raft_ray.models.templates import asking
+from raft_ray.models.templates import asking, literals
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.refine.guards import language, repetition
 from raft_ray.refine.judges import Case, Judge, conversation
@@ -35,6 +35,8 @@ TEMPERATURE = 0.7
 """The least temperature of a solution. Colder samples mostly repeat each other's mistakes."""
 MIN_WORKING_WORDS = 12
 """A shorter response that shows no calculation is a guess, even if it is right."""
+MIN_ECHO_WORDS = 4
+"""A shorter phrase of the prompt, such as "the answer is", also occurs in solutions that were written without it."""
 PASSING_SCORE = 0.5
 GRADER = "grader"
 
@@ -117,7 +119,9 @@ class Solver:
         """Returns whether a solution is fit to be trained, provided that its result is right."""
         if _is_guess(case) or has_false_calculation(case.candidate):
             return False
-        if speaks_of_hidden_context(case.candidate, case.chat) or (turn.shows_answer and not _derives_result(case)):
+        if speaks_of_hidden_context(case.candidate, case.chat):
+            return False
+        if turn.shows_answer and (_echoes(self.template, case) or not _derives_result(case)):
             return False
         # A solution repeats the phrases of its question, and has no language in common with a bare number.
         worded = replace(case, gold=case.question)
@@ -136,6 +140,14 @@ def _is_guess(case: Case) -> bool:
         return False
     has_no_steps = bool(numbers_in(case.chat)) and len(set(numbers_in(without_numbering(case.candidate)))) < 2
     return has_no_steps or count_words(case.candidate) < MIN_WORKING_WORDS
+
+
+def _echoes(template: str, case: Case) -> bool:
+    """Returns whether a solution repeats a phrase of the prompt that showed the answer, which its user never sees."""
+    texts = literals(template, ("prompt", "answer"))
+    lines = (line.strip(" :.") for text in texts for line in text.casefold().splitlines())
+    phrases = (line for line in lines if count_words(line) >= MIN_ECHO_WORDS)
+    return any(phrase in case.candidate.casefold() and phrase not in case.chat.casefold() for phrase in phrases)
 
 
 def _derives_result(case: Case) -> bool:

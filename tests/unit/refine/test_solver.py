@@ -100,6 +100,13 @@ def test_a_model_that_sees_the_answer_must_derive_it(solution):
     assert not solved(shown=[solution])[0]["accepted"]
 
 
+def test_a_solution_does_not_echo_the_prompt_that_showed_the_answer():
+    own_words = f"{RIGHT} The answer is 10."
+
+    assert not solved(shown=[f"{RIGHT}\nThe right answer is: 10"])[0]["accepted"]
+    assert solved(shown=[own_words])[0]["fused"] == own_words
+
+
 def test_the_number_of_a_step_is_neither_a_result_nor_working():
     solution = "Step 1: She eats 2 of the 3 pears.\nStep 2: That leaves 3 - 2 = 1 pear."
     guess = "Step 1: Count the pears in all of the bags.\nStep 2: The answer is 10."
