@@ -45,7 +45,7 @@ from raft_ray.planning.memory import checkpoint_bytes, with_fitting_adapter
 from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.report.details import chosen_weights
 from raft_ray.report.model_card import write_card
-from raft_ray.runs.measured_rate import prepare_rate
+from raft_ray.runs.measured_rate import discard_measured_rate
 from raft_ray.runs.records import missing_steps, write_event
 from raft_ray.runs.time_left import forecast
 from raft_ray.runs.trained import Trained
@@ -111,7 +111,7 @@ def train_student(
     if config.distill.damping.rank:
         with timed("has the damping's bases computed"):
             training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, made.streams, run_dir, bars))
-    prepare_rate(run_dir, is_measured=config.learner.measure_lr)
+    discard_measured_rate(run_dir, is_measured=config.learner.measure_lr)
     training.forecast = partial(forecast, prepared.scope.of(config))
     rows_ref = ray.put(made.encoded)
     del made

@@ -165,7 +165,7 @@ class Flow:
         """
         if not self._unloadable:
             return False
-        works = self.evaluation is not None or (self._config.samples and self.ledger.needs_rollouts(step))
+        works = self.evaluation is not None or (self._config.needs_rollouts and self.ledger.needs_rollouts(step))
         held = self._held is not None or any(actor.version == self.published.version for actor in self._rollouts)
         return works and not held
 
@@ -386,7 +386,7 @@ class Flow:
         them."""
         if self.evaluation is not None:
             return self.evaluation.take() if self._phase in (None, Phase.evaluating) else None
-        if not self._config.samples or self._phase not in (None, Phase.sampling):
+        if not self._config.needs_rollouts or self._phase not in (None, Phase.sampling):
             return None
         config, engines = self._config, self._rollouts.placed
         if config.merges_steps and config.rollout.num_gpus and not (self._in_bursts and engines == 1):

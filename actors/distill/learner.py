@@ -131,7 +131,7 @@ class Rank:
         torch.manual_seed(np.random.SeedSequence([config.run.seed, rank]).generate_state(1)[0].item())
         self.turns = LearnerTurns(config, rank, lambda phase: self._call(task.pipeline.pass_turn.remote(phase)))
         checked = rank == 0 and not self._call(task.pipeline.has_begun.remote())
-        with starting_threads(config.learner.threads) if config.uses_rollouts else nullcontext():
+        with starting_threads(config.learner.threads) if config.needs_teacher else nullcontext():
             bases = ray.get(task.bases, timeout=config.learner.timeout) if task.bases else None
             self.deepspeed_engine = make_engine(
                 config,
@@ -402,7 +402,7 @@ class Rank:
     def _weights(self, version: int) -> WeightVersion:
         """Publishes the weights if rollouts or an evaluation need them; otherwise returns only the version number."""
         steps = self.task.order.steps
-        if self.config.samples and version < steps and self._is_needed(version):
+        if self.config.needs_rollouts and version < steps and self._is_needed(version):
             weights = self._publish(version)
         elif self.config.evaluates(version, steps):
             weights = self.publisher.offer(version)
@@ -458,7 +458,7 @@ class Rank:
             "tokens": int(tokens),
             "input_tokens": int(input_tokens),
             "grad_norm": float(self.deepspeed_engine.get_global_grad_norm()),
-            "temperature": self.config.distill.temperature if self.config.uses_rollouts else None,
+            "temperature": self.config.distill.temperature if self.config.needs_teacher else None,
             **others,
         }
 

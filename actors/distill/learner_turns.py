@@ -55,7 +55,7 @@ class LearnerTurns:
         self._frozen: Parked = []
         self._phases = set[Phase]()
         if config.takes_turns:
-            self._phases = {Phase.evaluating, *([Phase.sampling] if config.samples else [])}
+            self._phases = {Phase.evaluating, *([Phase.sampling] if config.needs_rollouts else [])}
             self._pass(Phase.training)
 
     @contextmanager

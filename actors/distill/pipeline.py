@@ -274,7 +274,7 @@ class PipelineActor:
         quarantined = self._flow.ledger.quarantined_of(step)
         record["object_store_peak"] = self._flow.ledger.nbytes
         infos = self._flow.ledger.done(step)
-        if self._config.samples:
+        if self._config.needs_rollouts:
             # All versions have one size, and those that no engine takes up are not packed.
             before = self._flow.published
             record["object_store_peak"] += before.nbytes + before.stored_bytes
@@ -285,7 +285,7 @@ class PipelineActor:
         self._metrics.step_done(line)
         self._gauges.set(line)
         self._tell_failures()
-        if self._config.samples and infos:  # Between two steps that sample, all actors may look idle.
+        if self._config.needs_rollouts and infos:  # Between two steps that sample, all actors may look idle.
             await self._resize()
 
     def known_base(self) -> list[Pair] | None:

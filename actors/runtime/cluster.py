@@ -375,7 +375,7 @@ def samples_in_bursts(config: Config) -> bool:
     An engine and a learner that compute on the same cores or the same GPU gain nothing by overlapping, whereas a larger
     batch samples faster.
     """
-    is_single = config.samples and config.rollout.actors == 1 and config.rollout.max_actors is None
+    is_single = config.needs_rollouts and config.rollout.actors == 1 and config.rollout.max_actors is None
     shares_gpu = is_single and config.shares_gpus and config.learner.num_gpus > 0 and config.max_colocated_rollouts > 0
     return config.merges_steps and (shares_gpu or takes_all_cores(config)) and ray.is_initialized() and is_local()
 

@@ -32,5 +32,5 @@ def cpu_environment(*, overlapped: bool = False, keep_memory: bool = False) -> d
 def takes_all_cores(config: Config) -> bool:
     """Returns whether there is a single rollout actor, and every role computes on all cores of its machine."""
     roles = config.rollout, config.teacher, config.learner
-    is_single = config.samples and config.rollout.actors == 1 and config.rollout.max_actors is None
+    is_single = config.needs_rollouts and config.rollout.actors == 1 and config.rollout.max_actors is None
     return is_single and not any(role.num_gpus or role.threads for role in roles)

@@ -58,7 +58,7 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         chooser.propose({"distill.rehearsal.rows": 4}, "General prompts are rehearsed")
         if config.distill.method.spec.samples and not (config.uses_distillation or config.model.thinking):
             chooser.propose({"distill.rehearsal.kind": RehearsalKind.replay_kl}, "Their answers are written once")
-    if config.uses_rollouts and distill.balance is not Balance.budget:  # A budget lowers the rate by itself.
+    if config.needs_teacher and distill.balance is not Balance.budget:  # A budget lowers the rate by itself.
         chooser.propose({"distill.rehearsal.max_drift": MAX_DRIFT}, "The steps shrink if rehearsed rows move too far")
     if not config.model.thinking:
         values = {"distill.neighbours.rows": NEIGHBOUR_ROWS, "distill.neighbours.front_load": NEIGHBOUR_FRONT_LOAD}

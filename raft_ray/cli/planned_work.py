@@ -81,5 +81,5 @@ def _texts(config: Config, rows: RowTable, steps: int, trained: int) -> dict[str
         "neighbours": distill.neighbours.count * (distill.neighbours.rows > 0),
         "general prompts": rehearsal.count * config.invents_prompts,
         "general answers": rehearsal.count * config.keeps_answers,
-        "rollouts": rollouts * config.samples,
+        "rollouts": rollouts * config.needs_rollouts,
     }

@@ -98,7 +98,7 @@ class Config:
         return self.uses_distillation and self.distill.method.spec.teacher_reads_answer
 
     @property
-    def uses_rollouts(self) -> bool:
+    def needs_teacher(self) -> bool:
         """Whether a teacher scores responses for a KL loss, in any stream."""
         scores_rehearsal = self.distill.rehearsal.rows > 0 and not self.uses_replay
         return self.uses_distillation or scores_rehearsal or self.distill.own_scored_rows > 0
@@ -109,17 +109,17 @@ class Config:
 
         That model then writes the rehearsed texts too, so the student regains facts that the earlier run has lost.
         """
-        return self.run.earlier is not None and self.teacher.path is not None and self.uses_rollouts
+        return self.run.earlier is not None and self.teacher.path is not None and self.needs_teacher
 
     @property
     def uses_teachers(self) -> bool:
         """Whether the run starts separate Ray actors for the teacher model."""
-        return self.uses_rollouts and self.teacher.place is TeacherPlace.own
+        return self.needs_teacher and self.teacher.place is TeacherPlace.own
 
     @property
     def learners_score(self) -> bool:
         """Whether the training workers also act as the teacher, by turning their LoRA adapter off."""
-        return self.uses_rollouts and self.teacher.place is TeacherPlace.learner
+        return self.needs_teacher and self.teacher.place is TeacherPlace.learner
 
     @property
     def uses_given_trajectories(self) -> bool:
@@ -129,17 +129,17 @@ class Config:
         if self.uses_distillation:
             return self.distill.off_policy
         rehearsal = self.distill.rehearsal
-        return self.uses_rollouts and not (rehearsal.rows > 0 and rehearsal.kind is RehearsalKind.rollout)
+        return self.needs_teacher and not (rehearsal.rows > 0 and rehearsal.kind is RehearsalKind.rollout)
 
     @property
-    def samples(self) -> bool:
+    def needs_rollouts(self) -> bool:
         """Whether rollout actors sample responses for the teacher to score."""
-        return self.uses_rollouts and not self.uses_given_trajectories
+        return self.needs_teacher and not self.uses_given_trajectories
 
     @property
     def uses_engines(self) -> bool:
         """Whether training needs inference engines with the latest weights, to sample responses or to validate."""
-        return self.eval.every > 0 or self.samples
+        return self.eval.every > 0 or self.needs_rollouts
 
     @property
     def takes_turns(self) -> bool:

@@ -283,7 +283,7 @@ def _engines(config: Config) -> Iterator[str]:
 
     NCCL refuses two members on one GPU, IPC works on one GPU only.
     """
-    if not config.uses_rollouts and not config.eval.every:
+    if not config.needs_teacher and not config.eval.every:
         return
     rollout, distill, lora, backend = config.rollout, config.distill, config.learner.lora, config.sync.backend
     rows = {
@@ -305,7 +305,7 @@ def _engines(config: Config) -> Iterator[str]:
         yield "rollout.min_actors is missing: rollout.max_actors is set, and each needs the other"
     if least > 0 and (not least <= rollout.actors <= most):
         yield "$rollout.actors: must lie between $rollout.min_actors and $rollout.max_actors"
-    if config.uses_rollouts and (rollout.batch_rows or 0) > sum(rows.values()):
+    if config.needs_teacher and (rollout.batch_rows or 0) > sum(rows.values()):
         yield f"$rollout.batch_rows: a step has no more than {of_a_step} rows; lower it"
     if _is_set(config, "rollout.sleep_mode") and turns and staleness > 0:
         yield "$rollout.sleep_mode: $sync.max_staleness has engines write while learners train; set it to 0, or $reset"

@@ -27,7 +27,9 @@ def _candidates(config: Config, continues_adapter: bool, on_cluster: bool) -> It
     sync = config.sync
     if sync.adapter is SyncAdapter.auto and not continues_adapter:
         yield replace(sync.fallback, adapter=SyncAdapter.hot)
-    if sync.backend is SyncBackend.auto and config.samples and not config.sends_factors:  # A push is of all weights.
+    if (
+        sync.backend is SyncBackend.auto and config.needs_rollouts and not config.sends_factors
+    ):  # A push is of all weights.
         if not on_cluster:  # There, Ray may restart an engine where no learner is.
             yield replace(sync.fallback, backend=SyncBackend.ipc)
         yield replace(sync.fallback, backend=SyncBackend.nccl)

@@ -32,7 +32,7 @@ def unread(config: Config) -> dict[str, str]:
     elsewhere |= {"rollout.vllm", "teacher.tokens", "refine.models", "refine.entailment_model"}
     if config.refine.enabled and config.refine.gap:
         elsewhere |= {"teacher.actors", "teacher.path", "teacher.template", "teacher.on_long_reference"}
-    if config.uses_rollouts:  # Teachers score given trajectories that far ahead.
+    if config.needs_teacher:  # Teachers score given trajectories that far ahead.
         elsewhere.add("sync.max_staleness")
     return {key: needs for key, needs in unused(config).items() if key not in elsewhere}
 
@@ -63,10 +63,10 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (refines and config.refine.by_kind, "refine.by_kind=true" if refines else stage1, "refine.fallback_model"),
         (refines and config.refine.solve, "refine.solve=true" if refines else stage1, "refine.solve_ refine.grader"),
         (config.uses_engines, sampling, "rollout. sync."),
-        (config.samples, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
-        (config.samples or config.keeps_answers, sampling, "rollout.temperature"),
+        (config.needs_rollouts, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
+        (config.needs_rollouts or config.keeps_answers, sampling, "rollout.temperature"),
         (uses_kl, of_rows, "rollout.max_new_tokens"),
-        (config.uses_rollouts, teacher, "teacher. distill.temperature distill.top_k"),
+        (config.needs_teacher, teacher, "teacher. distill.temperature distill.top_k"),
         (
             config.shows_reference,
             "a teacher that reads the answer (distill.method=raft)",

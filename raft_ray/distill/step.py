@@ -98,20 +98,20 @@ def train_step(
     holding_factor = budget.weight if budget else 1.0
     computed: list[tuple[MicroBatch, Tensor]] = []
 
-    def weighted[Scalar: (float, Tensor)](stream: Stream, losses: Measures[Scalar], balance: float) -> Scalar:
+    def weighted[Scalar: (float, Tensor)](stream: Stream, losses: Measures[Scalar], kl_weight: float) -> Scalar:
         factor = 1.0 if stream.teaches else holding_factor
-        kl_weight = balance if stream.balanced else factor * stream.kl
-        return factor * stream.cross_entropy * losses.cross_entropy + kl_weight * losses.kl
+        of_kl = kl_weight if stream.balanced else factor * stream.kl
+        return factor * stream.cross_entropy * losses.cross_entropy + of_kl * losses.kl
 
     def counted(batch: MicroBatch) -> Tensor:
         losses = engine(batch)
         computed.append((batch, losses.detach()))  # Reading the values now would make the host wait for the GPU.
         return losses
 
-    def backward(batch: MicroBatch, losses: Tensor, balance: float = 0.0) -> None:
+    def backward(batch: MicroBatch, losses: Tensor, kl_weight: float = 0.0) -> None:
         parts = zip(batch.parts, losses.split(MEASURES), strict=True)
         # The engine averages over ranks, but the losses are parts of a sum.
-        engine.backward(sum(weighted(part.stream, Measures(*values), balance) for part, values in parts) * ranks)
+        engine.backward(sum(weighted(part.stream, Measures(*values), kl_weight) for part, values in parts) * ranks)
 
     def again(batch: MicroBatch, state: dict[str, Tensor]) -> Tensor:
         set_random_state(state)
@@ -140,9 +140,9 @@ def train_step(
     graphs: Iterable[Tensor] = map(counted, balanced)
     totals: dict[Stream, Measures[float]] | None = None
     if ema is None:
-        weight = balancer.weight
+        kl_weight = balancer.weight
     elif not ema.needs_losses:
-        weight = ema.ratio()
+        kl_weight = ema.ratio()
     else:
         keeps = keep_graph or len(balanced) == 1
         first, states = [], []
@@ -152,9 +152,9 @@ def train_step(
                 first.append(counted(batch))
         graphs = _kept_graphs(engine, first) if keeps else map(again, balanced, states, strict=False)
         totals = reduced()
-        weight = ema.update(totals[table].cross_entropy, totals[table].kl)
+        kl_weight = ema.update(totals[table].cross_entropy, totals[table].kl)
     for batch, losses in zip(balanced, graphs, strict=True):
-        backward(batch, losses, weight)
+        backward(batch, losses, kl_weight)
     if totals is None:
         totals = reduced()
         if ema:
@@ -165,10 +165,10 @@ def train_step(
     on_gradients()
     engine.step()
     return StepLosses(
-        loss=sum(weighted(stream, total, weight) for stream, total in totals.items()),
+        loss=sum(weighted(stream, total, kl_weight) for stream, total in totals.items()),
         sft=totals[table].cross_entropy,
         kl=totals[table].kl if uses_distillation else None,
-        weight=weight if uses_distillation or budget else None,
+        weight=kl_weight if uses_distillation or budget else None,
         topk_mass=totals[table].mass if uses_distillation else None,
         drift=drift,
         by_stream={stream.name: total for stream, total in totals.items()},

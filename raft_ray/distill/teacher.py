@@ -35,7 +35,7 @@ def load_teacher(config: Config, folder: str, *, on_gpu: bool) -> Any:
     gpus = 1 if config.learners_score else max(1, config.teacher.num_gpus)
     model = models.load_frozen(folder, config.model, gpus * on_gpu, trees=config.learner.share_prompt is not False)
     # Stored responses are scored once, which takes less time than compiling the kernels.
-    if on_gpu and gpus == 1 and config.samples and config.learner.liger is not False:
+    if on_gpu and gpus == 1 and config.needs_rollouts and config.learner.liger is not False:
         try_fusing(model, model.device, logging.warning)
     return model
 

@@ -108,7 +108,7 @@ def training_demands(config: Config, folder: str, machine: Machine) -> Iterator[
 
 def preparation_demands(config: Config, folder: str, machine: Machine, gpus: float) -> Iterator[Demand]:
     """Yields the demands of the teacher's passes and of the damping, which spread a whole model over `gpus` GPUs."""
-    if config.uses_rollouts:
+    if config.needs_teacher:
         size = model_size(config, teacher_folder(config, folder))
         workspace = working_memory.teacher_workspace(size, _scored_tokens(config))
         yield _on_gpus("the teacher", size.weight_bytes, workspace, machine, gpus)

@@ -160,7 +160,7 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
     held = learner_holdings(config, folder)
     tokens = {"learner": microbatch_tokens(config, length), "teacher": max(config.teacher.planned_tokens, length)}
     lines = {"learner": _peaks(lambda n: _training(config, model, n, length, held)[0], length, tokens["learner"])}
-    if config.uses_rollouts:
+    if config.needs_teacher:
         scores = partial(scoring_bytes, other, length=length, top_k=config.distill.top_k)
         lines["teacher"] = _peaks(scores, length, tokens["teacher"])
     offloaded = 0
@@ -301,7 +301,7 @@ def stored_weight_bytes(config: Config, parameters: int) -> int:
     """
     if not config.uses_engines or config.sends_factors:
         return 0
-    is_pushed = config.samples and config.sync.backend in (SyncBackend.nccl, SyncBackend.ipc)
+    is_pushed = config.needs_rollouts and config.sync.backend in (SyncBackend.nccl, SyncBackend.ipc)
     versions = 1 if is_pushed or config.swaps_adapters else 2
     return versions * parameters * training_dtype(config).itemsize
 
@@ -417,7 +417,7 @@ def row_tokens(config: Config, model_context: int | None) -> int:
     """Returns the tokens of the longest training sequence, for a model that reads up to `model_context` tokens."""
     data = config.data
     context = config.model.context or model_context or data.max_prompt
-    written = config.longest_rollout if config.uses_rollouts else 0
+    written = config.longest_rollout if config.needs_teacher else 0
     return int(min(context, data.max_prompt + data.max_answer + written))
 
 
@@ -448,7 +448,7 @@ def _push_buffer_bytes(config: Config, folder: str) -> int:
 
     NCCL uses two buffers, CUDA IPC one, and the object store none.
     """
-    if not config.samples:  # What evaluates comes by the object store.
+    if not config.needs_rollouts:  # What evaluates comes by the object store.
         return 0
     parts = {SyncBackend.nccl: 2, SyncBackend.ipc: 1}.get(config.sync.backend, 0)
     size = student_size(config, folder)
@@ -464,7 +464,7 @@ def _training(config: Config, model: Any, tokens: int, length: int, held: Learne
     """
     host = HostTensors() if config.learner.num_gpus and Offload.activations in config.learner.offload else None
     shared = config.uses_distillation and config.learner.share_prompt is not False
-    top_k = config.distill.top_k if config.uses_rollouts else None
+    top_k = config.distill.top_k if config.needs_teacher else None
     chunk = chunk_positions(Head.of(model), on_gpu=config.learner.num_gpus > 0)
     found = training_bytes(
         model, tokens, length=length, top_k=top_k, shared=shared, keeps=held.left > 0, host=host, chunk_size=chunk

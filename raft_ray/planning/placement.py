@@ -154,7 +154,7 @@ def _fill_cpu_engine(chooser: Chooser, profile: InputProfile, machine: Machine) 
     """Proposes large calls of the engine, since a CPU reads all weights for each token of even a single prompt."""
     config = chooser.config
     is_quick = 0 < profile.parameters * (profile.train.longest_prompt + profile.train.usual_answer) <= QUICK_WORK
-    if config.samples and not config.takes_turns:
+    if config.needs_rollouts and not config.takes_turns:
         staleness = QUICK_STALENESS if is_quick else CPU_STALENESS
         chooser.propose({"sync.max_staleness": staleness}, "A CPU samples several steps faster in one call")
     batches: dict[str, object] = {}

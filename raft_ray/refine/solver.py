@@ -144,8 +144,7 @@ def _is_guess(case: Case) -> bool:
 
 def _echoes(template: str, case: Case) -> bool:
     """Returns whether a solution repeats a phrase of the prompt that showed the answer, which its user never sees."""
-    texts = literals(template, ("prompt", "answer"))
-    lines = (line.strip(" :.") for text in texts for line in text.casefold().splitlines())
+    lines = (line.rstrip(":.").casefold() for line in literals(template, ("prompt", "answer")))
     phrases = (line for line in lines if count_words(line) >= MIN_ECHO_WORDS)
     return any(phrase in case.candidate.casefold() and phrase not in case.chat.casefold() for phrase in phrases)
 

@@ -13,7 +13,7 @@ FILE = "rate.json"
 _FIX = "put it back as it was, or start anew with --run-dir"
 
 
-def prepare_rate(folder: Path, *, is_measured: bool) -> None:
+def discard_measured_rate(folder: Path, *, is_measured: bool) -> None:
     """Deletes the stored rate, so that the learners measure it anew, unless a training has begun with it.
 
     Raises:

@@ -67,7 +67,7 @@ def _row_lines(synthesis: Synthesis, row: TaughtRow, generator: random.Random, m
 
 def _settings(config: Config) -> Stream:
     rows = config.distill.earlier_rows if config.run.earlier else 0
-    response = Response.stored if config.uses_rollouts and not config.holds_to_first_base else Response.none
+    response = Response.stored if config.needs_teacher and not config.holds_to_first_base else Response.none
     return Stream(rows=rows, response=response, stressed=True).holding(1.0)
 
 

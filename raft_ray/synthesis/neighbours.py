@@ -376,7 +376,7 @@ def _line(messages: Messages, answer: Completion, row: int | None) -> Line:
 
 def _settings(config: Config) -> Stream:
     neighbours = config.distill.neighbours
-    response = Response.stored if config.uses_rollouts else Response.none
+    response = Response.stored if config.needs_teacher else Response.none
     return Stream(rows=neighbours.rows, response=response, front_load=neighbours.front_load).holding(neighbours.weight)
 
 

@@ -60,7 +60,7 @@ def test_the_kind_of_answers_decides_target_and_rewording_and_the_method_stays_r
     assert (config.target, config.distill.rewordings > 0) == (target, rewords)
     assert (config.refine.fallback_model is not None) == (answers is FACTS)
     assert config.learner.measure_lr
-    assert (config.distill.method, config.samples, config.uses_teachers) == ("raft", False, True)
+    assert (config.distill.method, config.needs_rollouts, config.uses_teachers) == ("raft", False, True)
     assert config.distill.rehearsal.rows > 0
     assert config.learner.schedule == "linear"
     assert f"learner.epochs={config.learner.epochs}" in told
@@ -85,7 +85,7 @@ def test_a_default_that_is_pinned_to_its_commit_is_still_chosen(name, is_kept):
 def test_a_user_who_sets_up_rollouts_gets_them(key):
     config, _ = chosen(FACTS, key)
 
-    assert config.samples
+    assert config.needs_rollouts
     assert config.shows_reference
 
 
@@ -95,7 +95,7 @@ def test_an_faq_keeps_its_own_words_and_gets_a_refusal_that_no_baseline_has():
     assert config.distill.refusal.endswith("Please contact help@lamps.example.")
     assert (config.target, config.distill.pool.rows > 0) == ("gold", True)
     assert settings.for_method(config, "sft").distill.pool.rows == 0
-    assert settings.for_method(config, "opd").samples
+    assert settings.for_method(config, "opd").needs_rollouts
     assert chosen(FACTS)[0].distill.pool.rows == 0
     assert chosen(FACTS, "distill.refusal=Ask Ada.")[0].distill.pool.rows > 0
 

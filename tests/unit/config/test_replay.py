@@ -28,7 +28,7 @@ def test_each_row_has_one_stored_reply_whose_kl_weighs_a_quarter(make):
     assert (replayed.rows, replayed.every, replayed.response) == (6, 1, Response.stored)
     assert (replayed.cross_entropy, replayed.kl, replayed.front_load) == (0.0, 0.25, 0.0)
     assert (config.target, config.distill.temperature, config.distill.rehearsal.max_drift) == (Target.gold, 1.0, None)
-    assert (config.samples, config.trains_adapter) == (False, False)
+    assert (config.needs_rollouts, config.trains_adapter) == (False, False)
 
 
 def test_a_key_that_is_set_wins():

@@ -10,7 +10,7 @@ from raft_ray.distill.brake import MIN_FACTOR, Brake
 from raft_ray.distill.rate import BATCH_TOKENS, measure_rate, probe_batches
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.models.prompts import EncodedRow, EncodedRows
-from raft_ray.runs.measured_rate import prepare_rate, read_rate, write_rate
+from raft_ray.runs.measured_rate import discard_measured_rate, read_rate, write_rate
 
 
 def test_a_model_whose_drift_is_never_finite_is_refused():
@@ -28,17 +28,17 @@ def test_long_rows_are_cut_and_rehearsed_rows_left_out():
 
 def test_a_training_that_has_begun_keeps_its_rate_and_cannot_do_without(tmp_path):
     write_rate(tmp_path, 3e-5)
-    prepare_rate(tmp_path, is_measured=True)
+    discard_measured_rate(tmp_path, is_measured=True)
     (tmp_path / "metrics.jsonl").write_text('{"step": 0}\n')
     with pytest.raises(RaftError, match=r"rate\.json: is missing"):
-        prepare_rate(tmp_path, is_measured=True)
+        discard_measured_rate(tmp_path, is_measured=True)
     (tmp_path / "rate.json").write_text('{"lr": "high"}')
     with pytest.raises(RaftError, match="has no learning rate"):
-        prepare_rate(tmp_path, is_measured=True)
+        discard_measured_rate(tmp_path, is_measured=True)
     write_rate(tmp_path, 3e-5)
-    prepare_rate(tmp_path, is_measured=True)
+    discard_measured_rate(tmp_path, is_measured=True)
     assert read_rate(tmp_path) == 3e-5
-    prepare_rate(tmp_path, is_measured=False)
+    discard_measured_rate(tmp_path, is_measured=False)
     assert read_rate(tmp_path) is None
 
 

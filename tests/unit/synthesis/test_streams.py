@@ -105,8 +105,8 @@ def test_the_teacher_and_the_rollouts_start_if_an_own_stream_needs_them(loss, re
     _, own = planned_streams(config)
 
     assert (own.name, own.response, own.teaches) == ("own_metrics", response, response is Response.none)
-    assert (config.uses_rollouts, config.samples) == roles
-    assert (config.longest_rollout == 300) == config.samples
+    assert (config.needs_teacher, config.needs_rollouts) == roles
+    assert (config.longest_rollout == 300) == config.needs_rollouts
     assert not settings.for_method(config, "raft").distill.streams
 
 
