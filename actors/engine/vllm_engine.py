@@ -173,7 +173,8 @@ class Engine:
             fuse_norms()
         gc.freeze()
         gc.enable()
-        _check_option_names(resources.vllm)
+        if resources.vllm:
+            _check_option_names(resources.vllm)
         tokenizer, self._stop_ids = tokenizer_folder(folder), models.load_chat(folder, model).stop_ids
         text = models.load_config(folder, model).get_text_config()
         if not on_gpu and is_large(text):

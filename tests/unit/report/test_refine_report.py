@@ -193,7 +193,6 @@ def test_the_runs_report_brings_it_along_only_where_rows_were_refined(run: Path)
 def test_memory_does_not_grow_with_the_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     refined = tmp_path / "refined"
     refined.mkdir()
-    monkeypatch.setattr(refine_facts, "SAMPLE", 100)
     monkeypatch.setattr(refine_facts, "STYLED", 100)
     table = refined_table([refined_row(number) for number in range(500)])
 
@@ -207,7 +206,7 @@ def test_memory_does_not_grow_with_the_rows(tmp_path: Path, monkeypatch: pytest.
         assert facts.rows == 500 * parts
         return most
 
-    # The first reading also fills the sample of candidates.
+    # The first reading also fills the samples of texts.
     few = peak(1)
     assert peak(4) < 1.3 * few
 
