@@ -13,7 +13,7 @@ from pydantic import ValidationError
 from actors.distill.optimizer import make_optimizer
 from raft_ray import models
 from raft_ray.config import Config, Offload
-from raft_ray.config.library_options import with_options
+from raft_ray.config.library_options import refused_option, with_options
 from raft_ray.distill.pass_sizes import measure_costs
 from raft_ray.distill.student import Student, as_trained, beneath_adapter, training_dtype
 from raft_ray.errors import ConfigError, ModelError, first_line
@@ -216,8 +216,7 @@ def _check_settings(settings: dict[str, Any]) -> None:
     try:
         DeepSpeedConfig(deepcopy(settings))
     except ValidationError as error:
-        first = error.errors()[0]
-        said = "".join(f"{name}: " for name in first["loc"]) + first["msg"]
+        said = refused_option(error)
         raise ConfigError(f"learner.deepspeed: DeepSpeed refuses {said}; correct that option") from error
     except Exception as error:  # DeepSpeed also refuses by assertions and by errors of its own.
         raise ConfigError(f"learner.deepspeed: DeepSpeed refuses it: {first_line(error)}; correct that") from error

@@ -39,7 +39,7 @@ def track_evaluations(
     for each failure. A tracker's failure is also written to the training's `events.jsonl`.
     """
     tracked = [
-        (config, folder, tracked_scores(methods[name]), tracked_scores(methods.get("base") or {}))
+        (config, folder, methods[name], methods.get("base"))
         for name, (config, folder) in trainings.items()
         if config.run.trackers and name in methods
     ]
@@ -58,7 +58,7 @@ def _track(run_dir: Path, tracked: list[tuple[Config, Path, Any, Any]]) -> list[
     log_to_file(run_dir, "trackers")
     failures = []
     for config, folder, scores, base in tracked:
-        for text in track_evaluation(config, folder, scores, base):
+        for text in track_evaluation(config, folder, tracked_scores(scores), tracked_scores(base or {})):
             write_event(folder, "notice", "tracker", here(), text)
             failures.append(text)
     return failures

@@ -36,7 +36,7 @@ from actors.runtime.cluster import use_threads
 from raft_ray import models
 from raft_ray.config import Dtype, LoraConfig, ModelConfig, RolloutConfig, SyncBackend
 from raft_ray.config.keys import nearest
-from raft_ray.config.library_options import with_options
+from raft_ray.config.library_options import refused_option, with_options
 from raft_ray.config.references import shown
 from raft_ray.errors import ConfigError, RaftError, first_line
 from raft_ray.generation.requests import SampledTokens
@@ -250,10 +250,8 @@ class Engine:
             if "failed to be inspected" in str(error):
                 check_imports(folder, model)
             if isinstance(error, ValidationError):  # Its last line is only a URL.
-                first = error.errors()[0]
-                said = "".join(f"{name}: " for name in first["loc"]) + first["msg"]
                 hint = "; check rollout.vllm" * bool(resources.vllm)
-                raise RaftError(f"vLLM refuses its settings: {said}{hint}") from error
+                raise RaftError(f"vLLM refuses its settings: {refused_option(error)}{hint}") from error
             if not any(words in str(error) for words in ("KV cache", "cache blocks")):
                 if resources.vllm:
                     given = f"rollout.vllm={shown(resources.vllm)}"

@@ -74,10 +74,7 @@ def check_values(config: Config, scope: Scope = Scope.ALL) -> None:
     """Raises `ConfigError` for out-of-range values and conflicting keys, regardless of any file's content."""
     make(config, [])
     rules = chain(
-        _run_errors(config, scope),
-        conflicts(config),
-        _baseline_errors(config),
-        _local_cpu_errors(config, scope),
+        _run_errors(config, scope), conflicts(config), _baseline_errors(config), _local_cpu_errors(config, scope)
     )
     for message in rules:
         raise ConfigError(message)

@@ -124,17 +124,17 @@ class Config:
     @property
     def uses_given_trajectories(self) -> bool:
         """Whether the teacher scores stored answers instead of sampled responses."""
-        if self.distill.own_streams(Response.sampled):
-            return False
-        if self.uses_distillation:
-            return self.distill.off_policy
-        rehearsal = self.distill.rehearsal
-        return self.needs_teacher and not (rehearsal.rows > 0 and rehearsal.kind is RehearsalKind.rollout)
+        return self.needs_teacher and not self.needs_rollouts
 
     @property
     def needs_rollouts(self) -> bool:
         """Whether rollout actors sample responses for the teacher to score."""
-        return self.needs_teacher and not self.uses_given_trajectories
+        distill, rehearsal = self.distill, self.distill.rehearsal
+        if distill.own_streams(Response.sampled):
+            return True
+        if self.uses_distillation:
+            return not distill.off_policy
+        return rehearsal.rows > 0 and rehearsal.kind is RehearsalKind.rollout
 
     @property
     def uses_engines(self) -> bool:

@@ -9,6 +9,11 @@ from typing import Any
 from raft_ray.errors import ConfigError, first_line
 
 
+def is_import_path(name: str) -> bool:
+    """Returns whether a name has the form `module:function`. No built-in loss, judge or model's entry has a colon."""
+    return ":" in name
+
+
 def import_function(path: str, key: str) -> Callable[..., Any]:
     """Returns the function at `path`, whose module is installed or lies in the working directory.
 

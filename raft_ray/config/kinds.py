@@ -4,6 +4,8 @@ from typing import Annotated
 
 from annotated_types import Ge, Gt, Le, Lt, Predicate
 
+from raft_ray.config.import_paths import is_import_path
+
 PositiveInt = Annotated[int, Ge(1), "at least 1"]
 NonNegativeInt = Annotated[int, Ge(0), "at least 0"]
 ZeroStage = Annotated[int, Ge(0), Le(3), "0, 1, 2 or 3"]
@@ -26,5 +28,5 @@ SamplingTemperature = Annotated[float, Ge(0), Le(2), "between 0 and 2"]
 Seed = Annotated[int, Ge(0), Lt(2**64), "at least 0 and less than 2⁶⁴"]
 EntryName = Annotated[str, Predicate(lambda name: name.isascii() and name.replace("-", "_").isidentifier())]
 """A user-chosen name for an entry such as `refine.models.NAME`, which must be valid inside a dotted key."""
-ImportPath = Annotated[str, Predicate(lambda path: ":" in path), "an import path, such as my_module:name"]
+ImportPath = Annotated[str, Predicate(is_import_path), "an import path, such as my_module:name"]
 """Names a function of the user's own (`raft_ray.config.import_paths`)."""

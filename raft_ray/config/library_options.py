@@ -7,6 +7,8 @@ from collections.abc import Iterator, Mapping
 from operator import attrgetter
 from typing import Any
 
+from pydantic import ValidationError
+
 from raft_ray.config import Config
 from raft_ray.config.references import leaves
 
@@ -68,3 +70,9 @@ def with_options(ours: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str,
         are_mappings = isinstance(value, Mapping) and isinstance(ours.get(name), Mapping)
         merged[name] = with_options(ours[name], value) if are_mappings else value
     return merged
+
+
+def refused_option(error: ValidationError) -> str:
+    """Returns the name of the first option that vLLM or DeepSpeed has refused, with the library's reason."""
+    first = error.errors()[0]
+    return ": ".join(map(str, (*first["loc"], first["msg"])))

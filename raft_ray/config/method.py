@@ -278,7 +278,6 @@ class DistillConfig:
     """The reply to a question within the table's domain that no row answers. `distill.pool` trains it. Null
     trains none."""
     pool: PoolConfig = field(default_factory=PoolConfig)
-
     streams: dict[EntryName, StreamConfig] = field(default_factory=dict)
     """[Streams of your own](methods.md#your-own-stream-or-loss), by name."""
 

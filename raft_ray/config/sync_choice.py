@@ -27,9 +27,8 @@ def _candidates(config: Config, continues_adapter: bool, on_cluster: bool) -> It
     sync = config.sync
     if sync.adapter is SyncAdapter.auto and not continues_adapter:
         yield replace(sync.fallback, adapter=SyncAdapter.hot)
-    if (
-        sync.backend is SyncBackend.auto and config.needs_rollouts and not config.sends_factors
-    ):  # A push is of all weights.
+    # A push is of all weights.
+    if sync.backend is SyncBackend.auto and config.needs_rollouts and not config.sends_factors:
         if not on_cluster:  # There, Ray may restart an engine where no learner is.
             yield replace(sync.fallback, backend=SyncBackend.ipc)
         yield replace(sync.fallback, backend=SyncBackend.nccl)

@@ -70,10 +70,8 @@ class Question:
 
     def graded(self, text: str, tokens: SampledTokens) -> Answer:
         """Returns the answer that an engine has written, with its grade and its partial credit."""
-        answer, is_correct = (
-            Answer(text, tokens.token_ids, tokens.truncated),
-            self.correct(text, is_cut=tokens.truncated),
-        )
+        answer = Answer(text, tokens.token_ids, tokens.truncated)
+        is_correct = self.correct(text, is_cut=tokens.truncated)
         return replace(answer, correct=is_correct, text_value=self.grader.text_value(answer, self.answers))
 
 

@@ -7,11 +7,6 @@ from raft_ray.config.import_paths import import_function
 from raft_ray.errors import RaftError, first_line
 
 
-def is_import_path(name: str) -> bool:
-    """Returns whether a judge's name has the form `module:function`. No model's name has a colon."""
-    return ":" in name
-
-
 def import_judge(path: str, key: str = "refine.judges") -> Callable[[Sequence[Any]], list[float | None]]:
     """Returns the judge at `path`, whose module is installed or lies in the working directory.
 

@@ -15,13 +15,14 @@ import numpy.typing as npt
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from raft_ray.config import RefineConfig, SimilarityOn
+from raft_ray.config.import_paths import is_import_path
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.generation.embed import Embed, semantic_filter
 from raft_ray.generation.requests import Completion, Generate, Message, Request
 from raft_ray.matching.key_facts import canonical, key_facts, missing_facts
 from raft_ray.models.templates import fill
 from raft_ray.models.thinking import without_thinking
-from raft_ray.refine.imported_judges import import_judge, is_import_path
+from raft_ray.refine.imported_judges import import_judge
 
 JUDGE_FIELDS = ("prompt", "answer", "candidate")
 """The fields that an LLM judge's prompt file must contain."""

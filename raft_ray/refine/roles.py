@@ -16,13 +16,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from raft_ray.config import Config, RefineConfig, RefineModelConfig
+from raft_ray.config.import_paths import is_import_path
 from raft_ray.config.keys import nearest
 from raft_ray.config.refine import FALLBACK, SELF
 from raft_ray.errors import ConfigError
 from raft_ray.generation.few_shot import load_examples
 from raft_ray.generation.named_models import api_key
 from raft_ray.models.templates import load_prompt
-from raft_ray.refine.imported_judges import import_judge, is_import_path
+from raft_ray.refine.imported_judges import import_judge
 from raft_ray.refine.judges import JUDGE_FIELDS, JUDGES
 from raft_ray.refine.rewrite_prompts import EXAMPLES
 from raft_ray.storage.files import split_uri
