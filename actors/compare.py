@@ -52,7 +52,7 @@ from raft_ray.compare.plan import (
     plan,
     same_trainings,
 )
-from raft_ray.config import Balance, Config
+from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.config.resume import check_same_run
 from raft_ray.config.scope import Scope
@@ -137,7 +137,6 @@ def compare(config: Config, *, tables: RunTables | None = None) -> Path:
     main, facts = main_row(config), _facts(config, asked, len(validation)) | shared
     main = next((row for row in grid if row == main), main)  # The grid's names carry their labels.
     comparison = summarise_methods(grid, chosen, main=main, validation=len(validation))
-    comparison["budgets"] = _budgets(trainings, chosen)
     run = _first_trainings(main, [each for each in trainings if each.name in work.evaluated], grid, chosen, run_dir)
     page = write_comparison(run, comparison, work.failed, facts, work.evaluated)
     for line in [*findings(comparison, work.failed), *chosen_weights(work.evaluated), *unscored(work.evaluated)]:
@@ -296,16 +295,6 @@ def _time_of(training: Training) -> dict[str, float] | None:
     """Returns the summed duration of a training's optimizer steps as `seconds`, or None if none are recorded."""
     steps = [at(step, "seconds.total") for step in read_metrics(training.folder / "metrics.jsonl")]
     return {"seconds": sum(steps)} if steps and None not in steps else None
-
-
-def _budgets(trainings: list[Training], chosen: dict[str, str]) -> dict[str, float]:
-    """Returns `distill.drift_budget`, the allowed KL from the original model, by compared method.
-
-    Only methods with `distill.balance=budget` are included. `chosen` names the hyperparameter combination that was
-    selected for each method.
-    """
-    rows = {each.row: each.config.distill for each in trainings if each.config and chosen.get(each.row) == each.point}
-    return {row: distill.drift_budget for row, distill in rows.items() if distill.balance is Balance.budget}
 
 
 def _first_trainings(main: str, trainings: list[Training], grid: Grid, chosen: dict[str, str], run_dir: Path) -> Run:

@@ -1,4 +1,4 @@
-# What a drift budget buys, beside the paper's balance and plain fine-tuning: the demo's model and facts.
+# What rehearsal buys, beside the paper's balance and plain fine-tuning: the demo's model and facts.
 #
 #     raft-ray compare benchmarks/front.yaml
 #
@@ -28,16 +28,13 @@ eval:
   batch: 180
 
 compare:
-  methods: [sft, sft_fast, sft_decay, replay_kl, raft, rehearsal, decay, budget_02, budget_05, budget_20]
+  methods: [sft, sft_fast, sft_decay, replay_kl, raft, rehearsal, decay]
   overrides:
     sft_fast: {distill: {method: sft}, learner: {lr: 2.0e-4}}
     sft_decay: {distill: {method: sft}, learner: {lr: 3.0e-4, schedule: linear}}
     replay_kl: {distill: {method: sft, rehearsal: {rows: 4, kind: replay_kl}}, learner: {lr: 2.0e-4}}
     rehearsal: {distill: {method: raft, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
     decay: {distill: {method: raft, rehearsal: {rows: 4}}, learner: {lr: 3.0e-4, schedule: linear}}
-    budget_02: {distill: {method: raft, balance: budget, drift_budget: 0.02, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
-    budget_05: {distill: {method: raft, balance: budget, drift_budget: 0.05, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
-    budget_20: {distill: {method: raft, balance: budget, drift_budget: 0.2, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
     # To compare these, name them in methods.
     sft_rehearsal: {distill: {method: sft, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
     replay: {distill: {method: sft, rehearsal: {rows: 4, kind: replay, weight: 1.0}}, learner: {lr: 2.0e-4}}

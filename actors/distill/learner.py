@@ -47,7 +47,7 @@ from actors.runtime.cluster import here, log_to_file, on_node, samples_in_bursts
 from actors.runtime.remote import ActorLost, DataLost, Hung, across_restarts, root_cause, timeout_of, waited
 from raft_ray import models
 from raft_ray.config import Keep, Response
-from raft_ray.distill.balancers import BudgetBalancer, make_balancer
+from raft_ray.distill.balancers import make_balancer
 from raft_ray.distill.brake import STATE_KEYS, Brake
 from raft_ray.distill.learned_rows import LearnedRows
 from raft_ray.distill.order import Phase, SampleId, balanced_shards
@@ -212,7 +212,7 @@ class Rank:
             resting = self.learned.resting(step)
             rows = self._unsampled(step, resting)
             rows += [(self._row(info.sample_id), sample) for info, sample in batch if info.sample_id not in resting]
-            lr = learning_rate(learner, step, steps) * self.balancer.lr_factor * self.brake.lr_factor
+            lr = learning_rate(learner, step, steps) * self.brake.lr_factor
             lr *= self.learned.lr_factor(step)
             for group in self.deepspeed_engine.optimizer.param_groups:
                 group["lr"] = lr
@@ -246,8 +246,6 @@ class Rank:
                 self._save(step + 1, in_background=is_large, is_last=is_last)
                 saved = monotonic()
                 clock.lap("checkpoint")
-        if self.rank == 0 and isinstance(self.balancer, BudgetBalancer) and (text := self.balancer.overrun()):
-            self._call(partial(self.task.pipeline.notice.remote, text))
         if self.config.eval.keep is not Keep.best:
             self._export(done, str(Path(self.task.run_dir) / "model"))
         self.checkpoints.finish()
@@ -446,8 +444,6 @@ class Rank:
                 others[f"{stream.name}_kl"] = own.kl if own else None
             if stream.measures_drift:
                 others["drift"] = losses.drift
-        if isinstance(self.balancer, BudgetBalancer):
-            others["drift_mean"] = self.balancer.mean
         return {
             "loss": losses.loss,
             "sft_loss": losses.sft,

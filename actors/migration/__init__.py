@@ -6,6 +6,7 @@ from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
+from actors.migration.removed_settings import record_nearest_settings
 from raft_ray.compat.formats import FORMAT, config_format, named_format, originals, write_format
 from raft_ray.compat.notices import warn_once
 from raft_ray.config import Config, RunConfig, settings
@@ -47,9 +48,11 @@ def migrate(config: Config, overrides: list[str] | None = None) -> None:
 
     Keys whose defaults have changed get that run's values in `config`, unless `overrides` set them. Raises `RaftError`.
     """
+    folder = Path(config.run.dir).absolute()
+    if config.run.resume:
+        record_nearest_settings(folder)
     if not needs_migration(config.run):
         return
-    folder = Path(config.run.dir).absolute()
     with locked(folder, print):
         for number in range(folder_format(folder), FORMAT):
             # After a kill, `config.yaml` may be the new one already.

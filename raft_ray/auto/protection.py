@@ -3,7 +3,7 @@
 import math
 
 from raft_ray import models
-from raft_ray.config import Balance, LearnerConfig, RehearsalKind, Teaches
+from raft_ray.config import LearnerConfig, RehearsalKind, Teaches
 from raft_ray.config.choices import Chooser
 from raft_ray.planning.workload import InputProfile
 
@@ -58,7 +58,7 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         chooser.propose({"distill.rehearsal.rows": 4}, "General prompts are rehearsed")
         if config.distill.method.spec.samples and not (config.uses_distillation or config.model.thinking):
             chooser.propose({"distill.rehearsal.kind": RehearsalKind.replay_kl}, "Their answers are written once")
-    if config.needs_teacher and distill.balance is not Balance.budget:  # A budget lowers the rate by itself.
+    if config.needs_teacher:
         chooser.propose({"distill.rehearsal.max_drift": MAX_DRIFT}, "The steps shrink if rehearsed rows move too far")
     if not config.model.thinking:
         values = {"distill.neighbours.rows": NEIGHBOUR_ROWS, "distill.neighbours.front_load": NEIGHBOUR_FRONT_LOAD}
@@ -96,9 +96,7 @@ def _choose_for_damping(chooser: Chooser, profile: InputProfile, share: float) -
         "distill.rehearsal.weight": round(share, 2),
         "learner.beta2": 0.95,
     }
-    # Stored answers lack the thinking, and a drift budget is steered by the student's own samples.
-    has_teacher = config.distill.method.spec.samples
-    if has_teacher and not config.model.thinking and config.distill.balance is not Balance.budget:
+    if config.distill.method.spec.samples and not config.model.thinking:  # Stored answers lack the thinking.
         values["distill.rehearsal.kind"] = RehearsalKind.replay_kl
     if config.learner.lora.rank and profile.mlp_outputs:
         values["learner.lora.target_modules"] = list(profile.mlp_outputs)

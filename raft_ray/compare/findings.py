@@ -15,7 +15,6 @@ from raft_ray.report.verdict import (
     FACTS_UNMEASURED,
     chance,
     describe_aim,
-    describe_budget,
     describe_drift,
     has_facts,
     headline,
@@ -47,9 +46,6 @@ def findings(comparison: dict[str, Any], failed: dict[str, str] | None = None) -
         lines = [f"{method_label(main)}, which this comparison is about, could not be compared."]
     lines += frontier(comparison)
     lines += [_line(name, comparison) for name in methods if name != BASE]
-    for name, budget in comparison.get("budgets", {}).items():
-        if drift := methods[name]["drift"]:
-            lines.append(describe_budget(method_label(name), drift["mean"], budget))
     if edges := _at_edges(comparison):
         lines.append(f"Chosen at an end of the grid, beyond which a method may do better: {', '.join(edges)}.")
     if all(is_domain_score(score) for result in methods.values() for score in result["scores"]):

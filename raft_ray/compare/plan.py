@@ -15,7 +15,7 @@ from typing import Any
 from raft_ray import models
 from raft_ray.checks import SHARED, check
 from raft_ray.compat.notices import warn_once
-from raft_ray.config import Balance, CompareConfig, Config, Method, settings
+from raft_ray.config import CompareConfig, Config, Method, settings
 from raft_ray.config.keys import assigned
 from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError, ModelError
@@ -316,10 +316,6 @@ def _row_configs(config: Config) -> dict[tuple[str, str], Config | None]:
     for values, row in product(grid_points(config.compare.grid).values(), config.compare.methods):
         if row in _METHODS and row != main_row(config):  # It remains the named method; see `settings.as_named`.
             values = {key: value for key, value in values.items() if key not in _VARIANTS}
-            if values.get(key := "distill.balance") == Balance.budget:
-                if len(config.compare.grid[key]) > 1:  # The key's other values give this row its points.
-                    continue
-                del values[key]
         made = _row_config(config, row, values)
         others = unused(made) if made else values
         used = {key: [value] for key, value in values.items() if key not in others}

@@ -3,6 +3,7 @@
 ```
 formats.py        the format number of a run folder
 old_keys.py       the keys of a stored config that were renamed
+removed_keys.py   the keys that no longer exist, and the nearest settings of today
 added_keys.py     what earlier releases did in place of newer keys
 old_models.py     the built-in model of the first release
 old_fields.py     renamed files

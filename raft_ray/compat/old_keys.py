@@ -37,7 +37,7 @@ def translate(values: dict[str, Any]) -> dict[str, Any]:
     """Returns a copy of a stored, nested config with its keys and values under their current names."""
     values = deepcopy(values)
     _translate_references(values)
-    for tree in _config_trees(values):
+    for tree in config_trees(values):
         for old in (*RENAMED_KEYS, *RENAMED_VALUES):
             section, name = old.split(".")
             if name not in _mapping(tree.get(section)):
@@ -53,7 +53,7 @@ def translate(values: dict[str, Any]) -> dict[str, Any]:
     return values
 
 
-def _config_trees(values: dict[str, Any]) -> Iterator[dict[str, Any]]:
+def config_trees(values: dict[str, Any]) -> Iterator[dict[str, Any]]:
     """Yields every dict that can hold config keys: `values`, and each one in `run.overrides` and
     `compare.overrides`.
     """

@@ -10,7 +10,6 @@ from dataclasses import replace
 from operator import attrgetter
 
 from raft_ray.config import (
-    Balance,
     BestBy,
     Config,
     DomainMetric,
@@ -167,11 +166,6 @@ def _adapters(config: Config) -> Iterator[str]:
             "$learner.lora.base: $learner.zero_stage cannot shard quantised weights; set learner.zero_stage=2, or "
             "$reset"
         )
-    if config.distill.balance is Balance.budget and config.trains_on_quantised and config.uses_teachers:
-        yield (
-            "$distill.balance: would count the rounding of $learner.lora.base as drift, which the exported model "
-            "does not have; set teacher.place=learner, or learner.lora.base=full"
-        )
     if config.learners_score:
         yield from _learners_as_teacher(config)
 
@@ -210,13 +204,6 @@ def _answers(config: Config) -> Iterator[str]:
             "$distill.off_policy: needs a teacher that does not see the answer which it scores (distill.method=opd, or "
             "teacher.reference=context), not $distill.method; leave it out"
         )
-    if distill.balance is Balance.budget and (not rehearses or replays):
-        yield (
-            "$distill.balance: its drift is that of rehearsal rows which a teacher scores; set "
-            "distill.rehearsal.rows=4 (with distill.rehearsal.kind=rollout), or distill.balance=ema"
-        )
-    if _is_set(config, "learner.dropout") and distill.balance is Balance.budget:
-        yield "$learner.dropout: $distill.balance would count its noise as drift; set distill.balance=ema, or $reset"
     if rehearses and (not rehearsal.prompts):
         yield 'distill.rehearsal.prompts is empty; set it to "self", or name a file or data set with prompts'
     if rehearsal.count < rehearsal.rows:

@@ -98,9 +98,6 @@ class Balance(StrEnum):
     """Eqs. 11-12: the ratio of the two losses' bias-corrected moving averages."""
     fixed = "fixed"
     """λ is the constant `distill.fixed_lambda`."""
-    budget = "budget"
-    """`distill.drift_budget`: `L = L_SFT + λ (L_KL + w L_rehearsal)`, λ steered by the drift of the steps before;
-    above 1 it divides the learning rate by √λ."""
 
 
 class RehearsalKind(StrEnum):
@@ -135,8 +132,7 @@ class RehearsalConfig:
     which reads the same, scores the answers: KL alone, with any method. 0 is off."""
     every: PositiveInt = 1
     """Rehearse once in this many steps, so that the other steps do not wait for long general answers. The rehearsal
-    weight is multiplied by this number, though `learner.grad_clip` undoes part of that. A drift budget reacts more
-    slowly by the same factor."""
+    weight is multiplied by this number, though `learner.grad_clip` undoes part of that."""
     kind: RehearsalKind = RehearsalKind.rollout
     prompts: str = "self"
     """`self`: the original model writes them, once, into `rehearsal.jsonl` of the run folder. `builtin`: the 260
@@ -243,18 +239,12 @@ class DistillConfig:
     top_k: PositiveInt = 512
     """K: how many of the teacher's tokens carry the target."""
     balance: Balance = Balance.ema
-    drift_budget: PositiveFloat = 0.05
-    """With `distill.balance=budget` and rehearsal: how far the student may go from the original model, as their KL on
-    rehearsal rows at temperature 1 within the original's `top_k` tokens, in nats per token. While a moving average is
-    above it, λ grows and the learning rate falls. It is an aim, not a limit: a training that ends more than a fifth
-    above it says so."""
     ema_beta: DecayRate = 0.9
-    """β of the moving averages, of the losses or of the drift."""
+    """β of the losses' moving averages."""
     fixed_lambda: NonNegativeFloat = 1.0
     """λ of `distill.balance=fixed`; 0 trains without distillation."""
     max_lambda: PositiveFloat | None = None
-    """Cap on λ: a student close to its teacher has a KL near 0, and the ratio explodes. Null is no cap, but
-    1000 with a drift budget."""
+    """Cap on λ: a student close to its teacher has a KL near 0, and the ratio explodes. Null is no cap."""
     off_policy: bool = False
     """The KL is taken on the answer's own tokens, which nobody samples. It needs `opd` or `teacher.reference=context`.
     With `opd` on gold answers, `loss=dft` and a fixed λ, it is ASFT (arXiv 2509.23753; the authors' code has

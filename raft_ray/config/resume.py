@@ -15,6 +15,7 @@ from typing import Any
 from raft_ray.compat.added_keys import ADDED_KEYS, CHANGED_AFTER_FORMAT_1, CHANGED_IN_PRESETS
 from raft_ray.compat.formats import originals
 from raft_ray.compat.old_models import EMBEDDED
+from raft_ray.compat.removed_keys import superseded_keys
 from raft_ray.config import DEFAULT_MODEL, BestBy, Config, Keep, Schedule, ShowReference, Target, Teaches, settings
 from raft_ray.config.choices import DEVICE_KEYS, chooses_recipe
 from raft_ray.config.keys import assigned, typed
@@ -244,7 +245,8 @@ def changed(
         unused: the keys to ignore.
         usual: the values to assume for keys that either side lacks.
     """
-    keys = [key for key in {**before, **now} if key.removeprefix("files of ") not in unused]
+    ignored = {*unused, *superseded_keys(before)}
+    keys = [key for key in {**before, **now} if key.removeprefix("files of ") not in ignored]
     keys = [key for key in keys if key in now or key.startswith("files of ")]  # Others decide nothing now.
     both = {key: (before.get(key, usual.get(key)), now.get(key, usual.get(key))) for key in keys}
     return {key: (was, value) for key, (was, value) in both.items() if was != value}

@@ -26,7 +26,7 @@ import raft_ray
 from raft_ray.compat.added_keys import ADDED_AFTER_FORMAT_1, ADDED_KEYS
 from raft_ray.compat.formats import config_format, named_format
 from raft_ray.compat.old_keys import translate
-from raft_ray.compat.removed_keys import without_removed_keys
+from raft_ray.compat.removed_keys import with_nearest_settings, without_removed_keys
 from raft_ray.config import Balance, Config, DistillConfig, Dtype, Loss, Method, ModelConfig, Target
 from raft_ray.config.keys import (
     hints,
@@ -245,11 +245,10 @@ def as_named(distill: DistillConfig) -> DistillConfig:
     """Returns a copy of the `distill` settings with all additions to the method's standard form turned off.
 
     These are a custom target or loss, rehearsal, neighbours, damping, rewordings, the pool, the user's own streams, a
-    drift budget, a λ of 0 and `off_policy`. A method that replays keeps its rehearsal.
+    λ of 0 and `off_policy`. A method that replays keeps its rehearsal.
     """
     rehearsal = distill.rehearsal if distill.method.spec.replay_weight else replace(distill.rehearsal, rows=0)
-    is_changed = distill.balance is Balance.budget or distill.fixed_lambda == 0
-    balance = Balance.ema if is_changed else distill.balance
+    balance = Balance.ema if distill.fixed_lambda == 0 else distill.balance
     distill = _without_rehearsal(replace(distill, balance=balance))
     distill = replace(distill, rehearsal=rehearsal, rewordings=0, pool=replace(distill.pool, rows=0))
     return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False, streams={})
@@ -413,7 +412,10 @@ def _files(path: Path, inner: tuple[Path, ...] = ()) -> list[_Layer]:
     if base is None and is_stored(path, content):
         # A run stores every key, so a key that is missing is newer than the run.
         earlier = ADDED_KEYS | (ADDED_AFTER_FORMAT_1 if config_format(content) == 1 else {})
-        return [(f"{path}: ", _nested(earlier)), (f"{path}: ", without_removed_keys(translate(content)))]
+        return [
+            (f"{path}: ", _nested(earlier)),
+            (f"{path}: ", without_removed_keys(with_nearest_settings(translate(content)))),
+        ]
     if base is None:
         return [(f"{path}: ", content)]
     if not isinstance(base, str):

@@ -60,7 +60,7 @@ class Graphs(StrEnum):
 
     two_pass = "two_pass"
     """Forward every micro-batch without a graph for its losses, then again with one: least memory. Once is enough
-    where λ is known before (`distill.balance=budget` or `fixed`, `distill.ema_lag`)."""
+    where λ is known before (`distill.balance=fixed`, `distill.ema_lag`)."""
     keep_graph = "keep_graph"
     """Keep the graphs of all micro-batches until λ is known: fastest, memory grows with the batch."""
     auto = "auto"

@@ -43,7 +43,6 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
     refines = config.refine.enabled and config.target is not Target.gold
     method_has_kl, uses_kl = distill.method.spec.samples, config.uses_distillation
     rehearses, ema = distill.rehearsal.rows > 0, uses_kl and distill.balance is Balance.ema
-    budget = rehearses and distill.balance is Balance.budget
     writes_prompts = config.writes_questions
     stage1 = "stage 1 (refine.enabled=true), which methods that train on gold answers do not have"
     teacher, sampling = "a teacher, as with distill.method=raft", "rollouts, as with distill.method=raft"
@@ -77,15 +76,14 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
             "distill.method=raft with teacher.reference=turn or auto",
             "teacher.reference_turns",
         ),
-        (method_has_kl or rehearses, teacher, "distill.balance distill.off_policy"),
+        (method_has_kl, teacher, "distill.balance"),
+        (method_has_kl or rehearses, teacher, "distill.off_policy"),
         (
             method_has_kl and distill.balance is Balance.fixed,
             f"distill.balance=fixed and {teacher}",
             "distill.fixed_lambda",
         ),
-        (budget, "distill.balance=budget with distill.rehearsal.rows above 0", "distill.drift_budget"),
-        (ema or budget, f"distill.balance=ema and {teacher}", "distill.ema_beta distill.max_lambda"),
-        (ema, f"distill.balance=ema and {teacher}", "distill.ema_lag"),
+        (ema, f"distill.balance=ema and {teacher}", "distill.ema_beta distill.max_lambda distill.ema_lag"),
         (True, "", "distill.rehearsal.rows distill.neighbours.rows"),
         (distill.neighbours.rows > 0, "distill.neighbours.rows above 0", "distill.neighbours."),
         (distill.rewordings > 0, "distill.rewordings above 0", "distill.reworder"),

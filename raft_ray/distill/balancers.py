@@ -15,11 +15,6 @@ class Balancer:
         self.weight = weight
         """The next step's λ, if it does not depend on that step's losses."""
 
-    @property
-    def lr_factor(self) -> float:
-        """What the learning rate of the next step is multiplied with."""
-        return 1.0
-
     def state_dict(self) -> dict[str, float]:
         return {name: getattr(self, name) for name in self._kept}
 
@@ -85,76 +80,8 @@ class EmaBalancer(Balancer):
         return ratio if self.max_lambda is None else min(ratio, self.max_lambda)
 
 
-class BudgetBalancer(Balancer):
-    """λ of `L = L_SFT + λ (L_KL + w L_rehearsal)`, steered so that the drift stays at a budget.
-
-    Drift is the KL divergence from the base model.
-
-    As the adaptive KL coefficient of PPO (arXiv 1909.08593, 2.2), λ grows while the drift's bias-corrected moving
-    average m̂ is above the budget and shrinks while it is below. Since the drift answers tens of steps later, λ also
-    follows the error's change, which brakes before the budget is reached:
-    `e_s = min(m̂_s / budget - 1, 1)`, `log λ_{s+1} = log λ_s + 0.05 e_s + (e_s - e_{s-1})`, with `λ_1 = 1`, `e_0 = -1`.
-
-    Above λ = 1 the learning rate is divided by √λ as well. AdamW's steps have the same size at any λ, and their noise
-    alone is a drift that no weight brings down (docs/methods.md).
-
-    Feed it the drift of the whole step (all ranks, all micro-batches), so that λ is one number.
-
-    Args:
-        budget: nats per token, above 0.
-        beta: β of the moving average, in [0, 1).
-        max_lambda: cap on λ; none is 1000. The floor is 0.01, from which λ can come back.
-    """
-
-    _kept = ("steps", "drift", "weight")
-
-    def __init__(self, budget: float, beta: float = 0.9, max_lambda: float | None = None) -> None:
-        self.max_lambda = 1000.0 if max_lambda is None else max_lambda
-        super().__init__(min(1.0, self.max_lambda))
-        self.budget = budget
-        self.beta = beta
-        self.steps, self.drift = 0, 0.0
-
-    @property
-    def mean(self) -> float:
-        """The bias-corrected moving average of the KL from the base model, in nats per token. It starts at 0."""
-        return self.drift / (1 - self.beta**self.steps) if self.steps else 0.0
-
-    @property
-    def lr_factor(self) -> float:
-        return min(1.0, self.weight**-0.5)
-
-    def update(self, drift: float) -> None:
-        """Adjusts the KL weight λ, given a step's KL divergence from the base model in nats per token.
-
-        Raises `ValueError` if `drift` is not finite.
-        """
-        if not math.isfinite(drift):
-            raise ValueError(f"the drift must be finite, got {drift}")
-        before = self._error()
-        self.steps += 1
-        self.drift = self.beta * self.drift + (1 - self.beta) * drift
-        error = self._error()
-        self.weight = min(max(self.weight * math.exp(0.05 * error + error - before), 0.01), self.max_lambda)
-
-    def overrun(self) -> str | None:
-        """Returns a warning if the mean KL from the base model is more than 20% above the budget, or else None."""
-        if self._error() <= 0.2:
-            return None
-        capped = " or distill.max_lambda" if self.weight == self.max_lambda else ""
-        return (
-            f"the drift ends at {self.mean:.2g} nats per token, above distill.drift_budget={self.budget:g}, with "
-            f"λ = {self.weight:.3g}; lower learner.lr, or raise distill.rehearsal.rows{capped}"
-        )
-
-    def _error(self) -> float:
-        return min(self.mean / self.budget - 1, 1.0)
-
-
 def make_balancer(config: DistillConfig) -> Balancer:
     """Creates the object that sets the KL loss's weight λ at each step, as `distill.balance` selects."""
-    if config.balance is Balance.budget:
-        return BudgetBalancer(config.drift_budget, config.ema_beta, config.max_lambda)
     if config.balance is Balance.ema:
         return EmaBalancer(config.ema_beta, max_lambda=config.max_lambda, lags=config.ema_lag)
     return Balancer(config.fixed_lambda)

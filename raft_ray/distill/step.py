@@ -1,7 +1,7 @@
 """One optimizer step of RAFT: where the losses, λ, micro-batches and ranks meet.
 
 Each micro-batch is forwarded once if its weights are known before the step. That is so in all streams but the user's
-table, and there with a fixed λ, with a drift budget, and without distillation.
+table, and there with a fixed λ and without distillation.
 
 λ of `EmaBalancer` needs the whole step's losses before the first gradient that it weighs. So the table's micro-batches
 are first forwarded for their losses, and after one all-reduce every rank has the same λ. Then the gradients are taken,
@@ -9,8 +9,8 @@ with λ as a constant. `two_pass` forwards without a graph first and again with 
 same random state, so that dropout hides the same. `keep_graph` keeps all graphs, as is always done with a single
 micro-batch. With `distill.ema_lag`, λ is known from the step before.
 
-The loss is the weighted sum over the streams (`raft_ray.distill.streams`). A drift budget also multiplies the weights
-of the holding streams by its λ. Either way the gradient is exactly that of the whole batch.
+The loss is the weighted sum over the streams (`raft_ray.distill.streams`). Either way the gradient is exactly that of
+the whole batch.
 
 The engine is DeepSpeed's, or anything that has its call, `backward` and `step`.
 """
@@ -25,7 +25,7 @@ import torch
 from torch import Tensor
 
 from raft_ray.config import LearnerConfig, Schedule
-from raft_ray.distill.balancers import Balancer, BudgetBalancer, EmaBalancer
+from raft_ray.distill.balancers import Balancer, EmaBalancer
 from raft_ray.distill.streams import Stream
 from raft_ray.distill.student import MEASURES, MicroBatch
 from raft_ray.errors import RaftError
@@ -83,8 +83,7 @@ def train_step(
         engine: `engine(batch)` gives `[4]`, the batch's weighted (SFT, KL, drift, mass), of which only the first two
             have gradients; it averages these over `ranks`. Four more follow for each stream that has joined the batch.
         batches: this rank's micro-batches, beginning with the table's. Their streams are the same on every rank.
-        balancer: gives λ from the table's losses; a drift budget gives it from the drift of the steps before, to
-            methods without distillation too, and takes in this step's.
+        balancer: gives λ from the table's losses.
         keep_graph: keep the graphs of all micro-batches instead of forwarding twice.
         reduce: sums a list of numbers over ranks.
         on_gradients: called between the last backward pass and the optimizer's update.
@@ -93,15 +92,12 @@ def train_step(
     """
     table = batches[0].stream
     uses_distillation = batches[0].responses is not None
-    budget = balancer if isinstance(balancer, BudgetBalancer) else None
     ema = balancer if uses_distillation and isinstance(balancer, EmaBalancer) else None
-    holding_factor = budget.weight if budget else 1.0
     computed: list[tuple[MicroBatch, Tensor]] = []
 
     def weighted[Scalar: (float, Tensor)](stream: Stream, losses: Measures[Scalar], kl_weight: float) -> Scalar:
-        factor = 1.0 if stream.teaches else holding_factor
-        of_kl = kl_weight if stream.balanced else factor * stream.kl
-        return factor * stream.cross_entropy * losses.cross_entropy + of_kl * losses.kl
+        of_kl = kl_weight if stream.balanced else stream.kl
+        return stream.cross_entropy * losses.cross_entropy + of_kl * losses.kl
 
     def counted(batch: MicroBatch) -> Tensor:
         losses = engine(batch)
@@ -160,15 +156,13 @@ def train_step(
         if ema:
             ema.update(totals[table].cross_entropy, totals[table].kl)
     drift = next((total.drift for stream, total in totals.items() if stream.measures_drift), None)
-    if budget and drift is not None:
-        budget.update(drift)
     on_gradients()
     engine.step()
     return StepLosses(
         loss=sum(weighted(stream, total, kl_weight) for stream, total in totals.items()),
         sft=totals[table].cross_entropy,
         kl=totals[table].kl if uses_distillation else None,
-        weight=kl_weight if uses_distillation or budget else None,
+        weight=kl_weight if uses_distillation else None,
         topk_mass=totals[table].mass if uses_distillation else None,
         drift=drift,
         by_stream={stream.name: total for stream, total in totals.items()},

@@ -43,11 +43,11 @@ class Stream:
     teaches: bool = True
     """The stream teaches the student something new. Its inputs are the damping's free directions, its learned rows
     rest, and a training does not end early before one pass over it. Any other stream holds the student to what it
-    does already: the damping protects its inputs, and a drift budget scales its weights."""
+    does already: the damping protects its inputs."""
     stressed: bool = False
     """The damping protects the inputs of this holding stream more than those of others."""
     measures_drift: bool = False
-    """Its KL at temperature 1 is the drift that the metrics, the brake and a drift budget read."""
+    """Its KL at temperature 1 is the drift that the metrics and the brake read."""
 
     @property
     def scored(self) -> bool:

@@ -23,10 +23,9 @@ def training_figures(run: Run) -> list[Figure | None]:
     sft = "Cross-entropy on the answers trained on, nats per token; or the loss that distill.loss names."
     rehearsal = "Original model to student on answers to general prompts, with T²."
     replay = "Cross-entropy on the original model's answers to general prompts, nats per token."
-    drift = "Top-K KL on the answers to rehearsal prompts at temperature 1, nats per token"
-    drift += "; dashed: the budget (distill.drift_budget)." if run.budget else "."
+    drift = "Top-K KL on the answers to rehearsal prompts at temperature 1, nats per token."
     ratio = "L_SFT over λ · L_KL; at 1 (dashed) the two weigh the same in the sum."
-    weight = "L = L_SFT + λ · L_KL; a drift budget's λ weighs rehearsal, too."
+    weight = "L = L_SFT + λ · L_KL."
     given = " (with distill.off_policy the given answers)"
     return [
         curve("SFT loss", "sft_loss", sft),
@@ -34,7 +33,7 @@ def training_figures(run: Run) -> list[Figure | None]:
         rehearsed("Rehearsal KL", "rehearsal_kl", rehearsal),
         rehearsed("Rehearsal loss", "rehearsal_ce", replay),
         *_stream_curves(run),
-        rehearsed("Drift in rehearsal", "drift", drift, zero=True, reference=run.budget),
+        rehearsed("Drift in rehearsal", "drift", drift, zero=True),
         curve("CE/KL ratio", "ce_kl_ratio", ratio, log=True, reference=1.0),
         curve("Weight λ of the KL", "lambda", weight, log=True, smooth=False),
         curve("Response length", "response_length", f"Tokens, mean of the step's rollouts{given}.", zero=True),

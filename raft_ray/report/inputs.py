@@ -87,15 +87,6 @@ class Run:
     measured_rate: float | None = None
     """The main method's learning rate, if it was measured (`learner.measure_lr`)."""
 
-    @property
-    def budget(self) -> Any:
-        """The KL divergence from the base model that the main method was steered toward, in nats per token.
-
-        It is None unless the method was trained with `distill.balance=budget`.
-        """
-        steered = self.main in self.metrics and self.setting("distill.balance") == "budget"  # Not of a given model.
-        return self.setting("distill.drift_budget") if steered else None
-
     def setting(self, key: str) -> Any:
         """`config.yaml`'s value of a dotted key, or None where it is not there.
 

@@ -135,8 +135,8 @@ def facts(run: Run) -> dict[str, Any]:
         found["Teacher follows the reference"] = run.reference.describe()
     balance = set_to("distill.balance")
     if run.config and any(row.get("kl_loss") is not None for row in rows):
-        weight = {"fixed": f"λ = {set_to('distill.fixed_lambda')}", "budget": "λ by the drift"}
-        told = weight.get(balance, "λ by moving averages")
+        weight = {"fixed": f"λ = {set_to('distill.fixed_lambda')}", "ema": "λ by moving averages"}
+        told = weight.get(balance, f"λ by {balance}")
         found["Distillation"] = f"T = {set_to('distill.temperature')}, K = {set_to('distill.top_k')}, {told}"
         found["Staleness, at most"] = set_to("sync.max_staleness")
     if run.config and any(row.get(key) is not None for row in rows for key in ("rehearsal_kl", "rehearsal_ce")):
@@ -144,7 +144,6 @@ def facts(run: Run) -> dict[str, Any]:
         prompts = set_to("distill.rehearsal.rows")
         per_step = f"{prompts} prompt{'' if prompts == 1 else 's'} per {'step' if every == 1 else f'{every} steps'}"
         found["Rehearsal"] = f"{per_step}, w = {set_to('distill.rehearsal.weight')}"
-        found["Drift budget"] = f"{set_to('distill.drift_budget')} nats per token" if balance == "budget" else None
     return found | {"Last written": run.written}
 
 

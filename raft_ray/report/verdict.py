@@ -175,17 +175,6 @@ def describe_drift(drift: float, other: float | None, name: str) -> str:
     return f"{text}, {factor}{'less' if moved < 0 else 'more'} than {name}"
 
 
-def describe_budget(name: str, drift: float, budget: float) -> str:
-    """Returns a sentence on whether a model's KL divergence from the base model (`drift`) is within `budget`.
-
-    Both are in nats per token. Enough digits are printed to show the difference.
-    """
-    above = drift > budget
-    digits = next(count for count in range(2, 18) if (float(f"{drift:.{count}g}") > budget) == above)
-    side = "above" if above else "within"
-    return f"The drift of {name}, {format_number(drift, digits)}, is {side} its budget of {budget:g}."
-
-
 def is_behind(test: Record | None) -> bool:
     """Returns whether a paired test shows a deficit of at least `FAR_BEHIND` that is not significant."""
     return bool(test and round(test["difference"]["mean"], 9) <= -FAR_BEHIND and not sign_of_models(test))
@@ -329,11 +318,10 @@ def _share_kept(score: Record) -> float:
     return float(score["mean"] if score.get("aim") else score["retention"])
 
 
-def verdict(main: str, methods: dict[str, Record], budget: float | None = None) -> Verdict:
+def verdict(main: str, methods: dict[str, Record]) -> Verdict:
     """Returns the report's conclusion on the method `main`, compared with SFT or else the first other trained method.
 
-    `methods` holds the blocks of `eval.json` in report order. `budget` is the training's drift budget in nats per
-    token.
+    `methods` holds the blocks of `eval.json` in report order.
     """
     own, name = methods[main], method_label(main)
     if "failed" in own:
@@ -345,7 +333,7 @@ def verdict(main: str, methods: dict[str, Record], budget: float | None = None) 
     comparison = summarise_methods(grid, dict.fromkeys(grid, ONLY), main=main, reference=rival)
     claims = []
     for measure in measures_in(Shown.VERDICT, [own]):
-        claims += _claims(measure, comparison, own, others, budget)
+        claims += _claims(measure, comparison, own, others)
     if source := describe_questions(own):
         claims.append(Claim(source))
     if missing := _unmeasured(own, comparison["methods"][main]):
@@ -361,7 +349,7 @@ def verdict(main: str, methods: dict[str, Record], budget: float | None = None) 
 
 def run_verdict(run: Run) -> Verdict | None:
     """Returns the verdict on a run's main model, or None if the run has no evaluation."""
-    return verdict(run.main, run.evaluation, run.budget) if run.evaluation else None
+    return verdict(run.main, run.evaluation) if run.evaluation else None
 
 
 def _cites_more(own: Record, base: Record | None) -> bool:
@@ -383,9 +371,7 @@ def _answering_faults(own: Record) -> list[str]:
     return said
 
 
-def _claims(
-    measure: Measure, comparison: Record, own: Record, others: dict[str, Record], budget: float | None
-) -> list[Claim]:
+def _claims(measure: Measure, comparison: Record, own: Record, others: dict[str, Record]) -> list[Claim]:
     """Returns the sentences of the report's conclusion that say how the main method did on one metric.
 
     `own` holds its scores in `eval.json`, and `others` those of the other models by name. A metric without wording of
@@ -413,7 +399,7 @@ def _claims(
     if measure.name == "hidden_context":
         return [_hidden_context(own, others)]
     if measure.name == "drift":
-        return _drift(value, comparison, trained, budget)
+        return _drift(value, comparison, trained)
     if measure.name == "words":
         return [] if main == BASE else [_length(value, measure.value(others.get(BASE)), trained)]
     form = _notation(measure, own)
@@ -483,10 +469,10 @@ def _aim(measure: Measure, score: Record, trained: dict[str, Record]) -> Claim:
     return Claim(text, "good" if _meets_aim(score) and score["low"] > LITTLE_KEPT else "even")
 
 
-def _drift(drift: float, comparison: Record, trained: dict[str, Record], budget: float | None) -> list[Claim]:
+def _drift(drift: float, comparison: Record, trained: dict[str, Record]) -> list[Claim]:
     """Returns the report's sentences on the main method's KL divergence from the base model (`drift`).
 
-    They compare it with the other methods, `budget` and the Pareto front. None is shown in green if the model lost
+    They compare it with the other methods and the Pareto front. None is shown in green if the model lost
     significantly in facts or in a general score.
     """
     main = comparison["main"]
@@ -495,8 +481,6 @@ def _drift(drift: float, comparison: Record, trained: dict[str, Record], budget:
     text = describe_drift(drift, other, method_label(rival))
     listed = _listed(trained, "drift.kl", lambda value: format_number(value, 2))
     claims = [Claim(f"D{text[1:]}{listed}.", _tone(-(drift_sign(drift, other) or 0)))]
-    if budget is not None:
-        claims.append(Claim(describe_budget(method_label(main), drift, budget), "bad" if drift > budget else "good"))
     if _leading_score(comparison["methods"][main]) == "domain":  # The front goes by accuracy.
         claims += _front(main, comparison["methods"])
     if headline_tone(comparison) == "bad":

@@ -16,7 +16,6 @@ from run_files import cut_back, lines, outcome, run
 
 from raft_ray import models
 from raft_ray.config import Config
-from raft_ray.distill.balancers import BudgetBalancer
 from raft_ray.errors import RaftError
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
@@ -32,10 +31,10 @@ def written_anew(config: Config) -> bytes:
     return (run_dir / "rehearsal.jsonl").read_bytes()
 
 
-def test_a_run_with_prompts_of_its_model_and_a_drift_budget_is_resumed_bit_for_bit_whoever_dies(
+def test_a_run_with_prompts_of_its_model_and_a_limit_on_its_drift_is_resumed_bit_for_bit_whoever_dies(
     tmp_path: Path, make_config: MakeConfig, socket_path: Path
 ) -> None:
-    keys = [*OWN, "distill.balance=budget", "learner.checkpoint_every=2"]
+    keys = [*OWN, "distill.rehearsal.max_drift=1e-5", "learner.checkpoint_every=2"]
     whole = run(make_config(tmp_path / "whole", *keys, "learner.max_steps=4"))
     metrics, trace = lines(whole / "metrics.jsonl"), lines(whole / "trace.jsonl")
     assert len(lines(whole / "rehearsal.jsonl")) == 5
@@ -43,15 +42,12 @@ def test_a_run_with_prompts_of_its_model_and_a_drift_budget_is_resumed_bit_for_b
     assert event["text"].startswith("5 prompts that the model wrote, ")
     # At first the student is its own teacher.
     assert metrics[0]["rehearsal_kl"] < 1e-3 < metrics[-1]["rehearsal_kl"]
-    balancer = BudgetBalancer(0.05)
+    assert metrics[-1]["lr"] < metrics[0]["lr"]
     for line in metrics:
-        assert line["lambda"] == balancer.weight
-        balancer.update(line["drift"])
-        assert line["drift_mean"] == balancer.mean
         assert (line["rows"], line["rehearsal_rows"]) == (4, 2)
         assert 1 <= line["response_length"] <= 8
         assert 1 <= line["rehearsal_length"] <= 12
-        total = line["sft_loss"] + line["lambda"] * (line["kl_loss"] + 2.0 * line["rehearsal_kl"])
+        total = line["sft_loss"] + line["lambda"] * line["kl_loss"] + 2.0 * line["rehearsal_kl"]
         assert line["loss"] == pytest.approx(total, rel=1e-9)
     # Their answers have a limit of their own.
     assert max(line["rehearsal_length"] for line in metrics) > 8

@@ -13,6 +13,7 @@ from actors.compare import compare
 from actors.run import run
 from raft_ray.cli.app import ready
 from raft_ray.cli.evaluate import evaluate
+from raft_ray.config import settings
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 
@@ -32,7 +33,22 @@ def test_an_interrupted_run_goes_on_at_its_checkpoint(release, tmp_path):
     assert (folder / "model" / "model.safetensors").exists()
 
 
-@pytest.mark.parametrize(("release", "name"), recorded_cases())
+def test_a_run_with_a_drift_budget_goes_on_with_the_nearest_setting_and_records_it(tmp_path, monkeypatch):
+    monkeypatch.chdir(case := unpack_case("69169aa7", "budget", tmp_path))
+    before = lines(case / "run" / "metrics.jsonl")
+    run(ready("run", "run", [], True, None))
+    after, wanted = lines(case / "run" / "metrics.jsonl"), lines(case / "metrics.jsonl")
+    (event,) = (line for line in lines(case / "run" / "events.jsonl") if "budget" in line["text"])
+
+    assert after[:2] == before[:2]
+    assert len(after) == len(wanted)
+    assert after[2]["sft_loss"] == pytest.approx(wanted[2]["sft_loss"], rel=1e-3)
+    assert event["what"] == "changed"
+    assert "distill.rehearsal.max_drift=0.0001" in event["text"]
+    assert settings.load("run").distill.rehearsal.max_drift == 1e-4
+
+
+@pytest.mark.parametrize(("release", "name"), [case for case in recorded_cases() if case[1] != "budget"])
 def test_an_interrupted_run_of_another_kind_goes_on_and_stores_its_rows(release, name, tmp_path, monkeypatch):
     monkeypatch.chdir(case := unpack_case(release, name, tmp_path))
     shutil.rmtree("raft-ray-rows", ignore_errors=True)

@@ -14,12 +14,12 @@ MakeConfig = Callable[..., Config]
 LORA = ("learner.lora.rank=4", "learner.lr=0.01", "learner.checkpoint_minutes=1e-9")
 
 
-def test_ranks_of_zero_3_score_uneven_shares_while_evaluations_and_a_drift_budget_go_on(
+def test_ranks_of_zero_3_score_uneven_shares_while_evaluations_and_rehearsal_go_on(
     make_config: MakeConfig, tmp_path: Path
 ) -> None:
     # Five rows of a pass each, three of them one rank's.
     keys = ("distill.rehearsal.rows=1", "teacher.tokens=8", "learner.max_steps=2", "rollout.temperature=0")
-    keys = (*LORA, *OWN, *keys, given(tmp_path), "distill.balance=budget", "teacher.place=learner")
+    keys = (*LORA, *OWN, *keys, given(tmp_path), "distill.balance=fixed", "teacher.place=learner")
     one = run(make_config(tmp_path / "one", *keys))
     more = ("learner.num_workers=2", "learner.zero_stage=3", "sync.max_staleness=1")
     two = run(make_config(tmp_path / "two", *keys, *more, *watching(tmp_path)))

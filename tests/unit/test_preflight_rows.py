@@ -232,9 +232,9 @@ def test_validation_by_another_measure_than_the_tests_is_told(metric: str, tmp_p
 
 
 def test_a_key_without_effect_is_told_unless_another_command_reads_it(tmp_path: Path) -> None:
-    config = on_rows(tmp_path, [PLAIN, OTHER], "distill.drift_budget=0.02")
+    config = on_rows(tmp_path, [PLAIN, OTHER], "distill.rehearsal.max_drift=0.02")
     (note,) = preflight(config).notes
-    assert note.startswith("distill.drift_budget=0.02: without effect; needs distill.balance=budget with")
+    assert note.startswith("distill.rehearsal.max_drift=0.02: without effect; needs rehearsal")
     refined = on_rows(tmp_path, [PLAIN, OTHER], "refine.enabled=true", "refine.tau=0.1")
     assert preflight(refined, Scope.TRAIN).notes == []
 

@@ -58,8 +58,6 @@ run smoke teacher.place=learner learner.lora.rank=2 run.baselines=[opd] run.over
     | baseline opd: teacher.place=learner
 run smoke learner.lora.base=4bit | learner.lora.base=4bit: learner.lora.rank=0 | set learner.lora.rank=16
 run smoke learner.lora.rank=2 learner.lora.base=4bit learner.lora.dora=true | set learner.lora.dora=false
-run smoke learner.lora.rank=2 learner.lora.base=8bit distill.balance=budget distill.rehearsal.rows=2 | rounding
-run smoke learner.dropout=true distill.balance=budget distill.rehearsal.rows=2 | learner.dropout=true | noise
 run smoke learner.lora.rank=2 learner.lora.base=4bit learner.zero_stage=3 | learner.lora.base=4bit
     | set learner.zero_stage=2
 run smoke learner.optimizer=paged | learner.optimizer=paged | learner.num_gpus=0 | set learner.optimizer=
@@ -91,12 +89,9 @@ run smoke distill.neighbours.rows=2 | distill.neighbours.rows=2
 run smoke distill.rewordings=2 distill.reworder=nobody | distill.reworder=nobody
 train sft distill.rehearsal.rows=1 distill.rehearsal.kind=replay_kl sync.in_flight=true data.train=x.jsonl
     | sync.in_flight=true: no engine takes up weights
-run smoke distill.balance=budget | distill.balance=budget | set distill.rehearsal.rows=4
-train sft distill.balance=budget distill.rehearsal.rows=1 distill.rehearsal.kind=replay data.train=x.jsonl
-    | distill.balance=budget: its drift is that of rehearsal rows which a teacher scores
-    | with distill.rehearsal.kind=rollout
+run smoke distill.balance=budget | distill.balance=budget | ema
 run smoke learner.lr=0x_ | learner.lr=0x_: invalid literal
-run smoke distill.drift_budget=0 | distill.drift_budget=0 | greater than 0
+run smoke distill.drift_budget=0.02 | distill.drift_budget | removed | distill.rehearsal.max_drift
 run smoke distill.rehearsal.rows=9 distill.rehearsal.count=8 | distill.rehearsal.count=8 | distill.rehearsal.rows=9
 run smoke distill.rehearsal.rows=1 distill.rehearsal.prompts='' | distill.rehearsal.prompts is empty | self
 run smoke teacher.reference_dropout=0.5 teacher.path=./other | teacher.path=./other | teacher.reference_dropout=0.0

@@ -8,10 +8,9 @@ from typing import Any
 import pytest
 from plain_comparison import compare, evaluation
 
-from actors.compare import _budgets, _first_trainings
+from actors.compare import _first_trainings
 from raft_ray.compare.output import write_comparison
-from raft_ray.compare.plan import Training, plan
-from raft_ray.config import settings
+from raft_ray.compare.plan import Training
 from raft_ray.report.inputs import Run
 
 
@@ -120,20 +119,6 @@ def test_no_cell_of_the_csv_is_a_formula(tmp_path: Path) -> None:
         rows = list(csv.DictReader(file))
     assert {row["method"] for row in rows} == {"base", *(f"'{name}" for name in formulas)}
     assert all(float(row["mean"]) or row["mean"] for row in rows)
-
-
-@pytest.mark.parametrize(
-    ("drift", "said"), [(0.05004, "0.05004, is above"), (0.0499, "0.05, is within"), (0.0812, "0.081, is above")]
-)
-def test_a_rows_drift_is_held_against_the_budget_of_its_chosen_point(tmp_path: Path, drift: float, said: str) -> None:
-    keys = ["distill.balance=budget", "distill.rehearsal.rows=2", "compare.methods=[sft,raft]"]
-    trainings = plan(settings.load("smoke", [*keys, "compare.grid={distill.drift_budget: [0.05, 0.2]}"]), tmp_path)
-    budgets = _budgets(trainings, {each.row: each.point for each in reversed(trainings)})
-    assert budgets == {"raft": 0.05}
-    comparison = compare({"sft": [_block(60, 0.4)], "raft": [_block(60, drift)]}) | {"budgets": budgets}
-    page = write_comparison(Run(tmp_path, "raft", None, {}), comparison, {}, {}, {})
-    for kind in (".html", ".md", ".json"):
-        assert f"The drift of RAFT, {said} its budget of 0.05." in page.with_suffix(kind).read_text()
 
 
 def test_what_was_watched_in_the_first_seeds_is_drawn(tmp_path: Path) -> None:

@@ -401,8 +401,6 @@ def test_a_variant_of_the_configs_method_is_the_main_row_before_another_method()
         "distill.rehearsal.rows: [2, 4]",
         "distill.loss: [ce, dft]",
         "distill.target: [gold, fused]",
-        "distill.rehearsal.rows: [2, 4], distill.balance: [budget]",
-        "distill.rehearsal.rows: [2], distill.balance: [ema, budget]",
     ],
 )
 def test_a_grid_of_variants_leaves_the_other_methods_what_their_names_say(grid: str) -> None:

@@ -169,7 +169,7 @@ def test_resume_refuses_what_made_a_model_that_is_there(tmp_path: Path, key: str
         ("sft", "distill.target=fused", True),
         ("sft", "distill.loss=dft", True),
         ("sft distill.rehearsal.rows=4", "refine.embedder=other", True),
-        ("sft distill.rehearsal.rows=4", "distill.balance=budget", True),
+        ("sft distill.rehearsal.rows=4", "distill.rehearsal.max_drift=0.1", True),
         ("opd distill.off_policy=true", "rollout.max_new_tokens=9", True),
         ("raft eval.every=2", "eval.domain_metric=exact", False),
         ("raft eval.every=2 eval.keep=best", "eval.domain_metric=exact", True),

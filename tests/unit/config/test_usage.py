@@ -40,8 +40,8 @@ def test_no_unused_key_turns_a_part_on_so_that_a_resumed_run_would_not_see_it(me
     ("off", "key", "on"),
     [
         ("", "distill.fixed_lambda=0.3", "distill.balance=fixed"),
-        (f"{SFT} {REHEARSAL} distill.balance=fixed", "distill.fixed_lambda=0.3", "distill.method=raft"),
-        ("", "distill.drift_budget=0.02", f"distill.balance=budget {REHEARSAL}"),
+        (f"{SFT} {REHEARSAL}", "distill.balance=fixed", "distill.method=raft"),
+        ("", "distill.rehearsal.max_drift=0.02", REHEARSAL),
         ("", "distill.rehearsal.front_load=0.5", REHEARSAL),
         ("distill.balance=fixed", "distill.max_lambda=0.5", "distill.balance=ema"),
         (SFT, "distill.temperature=2.0", REHEARSAL),

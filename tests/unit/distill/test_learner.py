@@ -15,7 +15,6 @@ from actors.distill import learner, step_runner
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import Hung
 from raft_ray.config import settings
-from raft_ray.distill.balancers import BudgetBalancer
 from raft_ray.distill.order import RowOrder, SampleId
 from raft_ray.distill.step import StepLosses
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
@@ -290,32 +289,6 @@ def test_a_rank_goes_on_from_its_checkpoint_and_packs_the_last_weights_alone_whe
         ("export", "weights 3"),
     ]
     assert (run.published[0]["temperature"] is None) is (method == "sft")
-
-
-@pytest.mark.parametrize(("weight", "factor"), [(0.25, 1.0), (1.0, 1.0), (4.0, 0.5)])
-def test_a_drift_budget_lowers_the_learning_rate_where_lambda_is_above_1(
-    weight: float, factor: float, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    balancer = BudgetBalancer(0.05)
-    balancer.weight = weight
-    monkeypatch.setattr(learner, "make_balancer", lambda _: balancer)
-    run = Run(monkeypatch, "sft", 0, "learner.lr=1e-3", "learner.warmup_steps=0", "learner.schedule=constant")
-    assert [metrics["lr"] for metrics in run.published] == [1e-3 * factor] * 3
-
-
-@pytest.mark.parametrize("keep", ["last", "best"])
-@pytest.mark.parametrize(("drift", "told"), [(0.055, False), (0.07, True)])
-def test_a_training_that_ends_well_above_its_drift_budget_says_so(
-    drift: float, told: bool, keep: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    balancer = BudgetBalancer(0.05, max_lambda=2.0)
-    balancer.update(drift)
-    monkeypatch.setattr(learner, "make_balancer", lambda _: balancer)
-    notices = [text for what, text in Run(monkeypatch, "sft", 0, f"eval.keep={keep}").said if what == "notice"]
-    assert len(notices) == told
-    for text in notices:
-        assert text.startswith("the drift ends at 0.07 nats per token, above distill.drift_budget=0.05, with λ = 2;")
-        assert text.endswith("distill.max_lambda")
 
 
 def test_a_step_that_changes_nothing_is_told_and_several_in_a_row_end_the_run(monkeypatch: pytest.MonkeyPatch) -> None:

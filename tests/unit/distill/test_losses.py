@@ -1,9 +1,7 @@
 """Losses against float64 definitions written here, values and gradients; both balances."""
 
-import json
 import math
 
-import numpy as np
 import pytest
 import torch
 from hypothesis import given, settings
@@ -11,7 +9,7 @@ from hypothesis import strategies as st
 from torch import Tensor
 
 from raft_ray.config import Loss
-from raft_ray.distill.balancers import BudgetBalancer, EmaBalancer
+from raft_ray.distill.balancers import EmaBalancer
 from raft_ray.distill.losses import measured_kl, sft_loss, token_weights, topk_kl, topk_kl_from_hidden
 from raft_ray.models.head import Head
 from raft_ray.planning.live_memory import LiveTensors
@@ -214,35 +212,6 @@ def test_drift_is_the_kl_at_temperature_1_and_mass_the_probability_of_the_teache
     wanted = [topk_kl(logits, ids, teacher, mask, 1.5), topk_kl(logits, ids, teacher, mask, 1.0), mass]
     assert found.tolist() == pytest.approx([float(each) for each in wanted], rel=1e-5)
     assert not torch.autograd.grad(found[1:].sum(), state)[0].any()
-
-
-@pytest.mark.parametrize("budget", [0.02, 0.05, 0.1, 0.2])
-@pytest.mark.parametrize("lag", [5, 15, 30])
-def test_the_drift_of_a_simulated_student_settles_at_the_budget(budget: float, lag: int) -> None:
-    random, balancer, drift, seen = np.random.default_rng(0), BudgetBalancer(budget), 0.0, []
-    for _ in range(400):
-        drift += (1 / (1 + balancer.weight) - drift) / lag
-        balancer.update(drift * math.exp(0.2 * random.standard_normal() - 0.02))
-        seen.append(drift / budget)
-    assert 0.8 < min(seen[200:]) <= max(seen[200:]) < 1.2
-
-
-def test_lambda_has_bounds_from_which_it_comes_back_and_goes_on_from_its_saved_state() -> None:
-    balancer = BudgetBalancer(0.05, max_lambda=3.0)
-    for _ in range(500):
-        balancer.update(0.0)
-    assert balancer.weight == 0.01
-    for _ in range(500):
-        balancer.update(1.0)
-    assert balancer.weight == 3.0
-    other = BudgetBalancer(0.05, max_lambda=3.0)
-    other.load_state_dict(json.loads(json.dumps(balancer.state_dict())))
-    for drift in (0.01, 0.2, 0.0):
-        balancer.update(drift)
-        other.update(drift)
-        assert (balancer.weight, balancer.mean) == (other.weight, other.mean)
-    with pytest.raises(ValueError, match="finite"):
-        balancer.update(math.nan)
 
 
 def test_a_student_that_equals_its_teacher_has_no_kl_and_no_gradient() -> None:

@@ -12,7 +12,7 @@ from step_fixture import TEMPERATURE, rows_and_samples, tiny_model
 from torch import Tensor
 
 from raft_ray.config import Response
-from raft_ray.distill.balancers import Balancer, BudgetBalancer, EmaBalancer
+from raft_ray.distill.balancers import Balancer, EmaBalancer
 from raft_ray.distill.losses import front_loaded, topk_kl
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.step import StepLosses, train_step
@@ -229,10 +229,9 @@ def test_front_loading_weighs_the_rehearsal_loss_but_neither_the_drift_nor_the_d
     [
         (EmaBalancer(), True),
         (Balancer(0.7), True),
-        (BudgetBalancer(0.05, max_lambda=0.5), True),
         (EmaBalancer(), False),
     ],
-    ids=["ema", "fixed", "budget", "sft"],
+    ids=["ema", "fixed", "sft"],
 )
 def test_accumulation_and_ranks_give_the_single_batchs_losses_and_gradients(
     balancer: Balancer, distils: bool, parts: Sequence[slice]
@@ -243,9 +242,6 @@ def test_accumulation_and_ranks_give_the_single_batchs_losses_and_gradients(
         prompts = [], []  # Its λ would make their rounding larger than what is compared.
         cuts += [] if len(parts) > 1 else product((1, 25, 50), (True, False), (True, False))
     whole, want = stepped(balancer, own, prompts)
-    if isinstance(balancer, BudgetBalancer):
-        assert whole.weight == 0.5
-        assert whole.loss == pytest.approx(whole.sft + 0.5 * (whole.kl + WEIGHT * rehearsal_loss(whole)), rel=1e-6)
     assert bool(whole.drift) is bool(prompts[0])
     assert bool(whole.topk_mass) is distils
     for tokens, shares, keeps in cuts:
@@ -253,20 +249,6 @@ def test_accumulation_and_ranks_give_the_single_batchs_losses_and_gradients(
         assert numbers(cut) == pytest.approx(numbers(whole), rel=1e-5)
         for one, other in zip(want, found, strict=True):
             assert torch.allclose(one, other, rtol=1e-3, atol=1e-6)
-
-
-@pytest.mark.parametrize("distils", [True, False])
-def test_a_budget_takes_in_the_drift_of_a_step_that_forwards_every_micro_batch_once(distils: bool) -> None:
-    engine, balancer, calls = PlainEngine(), BudgetBalancer(1e-6), []
-    engine.student.register_forward_hook(lambda *_: calls.append(1))
-    own, prompts = rows_of(distils), sampled_prompts(4)
-    batches = make_micro_batches(*own, total=6, tokens=1, share_prompt=False)
-    batches += make_micro_batches(*prompts, total=4, tokens=1, share_prompt=False, stream=holding(prompts))
-    losses = train_step(engine, batches, balancer=balancer, ranks=1, keep_graph=False, reduce=list)
-    assert len(calls) == 10
-    assert losses.weight == 1.0 < balancer.weight
-    assert balancer.mean == pytest.approx(losses.drift)
-    assert (losses.kl is not None) is distils
 
 
 def test_dropout_hides_the_same_in_both_passes_of_a_step() -> None:
@@ -396,7 +378,7 @@ def test_a_lagging_balance_takes_the_weight_of_the_step_before_in_one_pass():
     assert list(steps(EmaBalancer(lags=True))) == [(first, 2), (first, 1), (pytest.approx(second), 1)]
 
 
-def test_each_stream_has_its_own_weights_and_a_budget_scales_only_those_that_hold():
+def test_each_stream_has_its_own_weights():
     own, general, verses = rows_of(False), sampled_prompts(4), rows_and_samples(3)
     poems = Stream(name="poems", response=Response.sampled, cross_entropy=5.0, kl=3.0)
     options = {"tokens": 1000, "share_prompt": True, "tree_depth": 100}
@@ -405,13 +387,13 @@ def test_each_stream_has_its_own_weights_and_a_budget_scales_only_those_that_hol
         for rows, stream in ((own, TABLE), (general, holding(general)), (verses, poems))
         for batch in make_micro_batches(*rows, total=len(rows[0]), stream=stream, **options)
     ]
-    engine, model, balancer = PlainEngine(), tiny_model(0), BudgetBalancer(0.05, max_lambda=0.5)
+    engine, model, balancer = PlainEngine(), tiny_model(0), Balancer(0.5)
     assert enable_prefix_trees(engine.student.model)
     joined = join_streams(batches, 1000)
     losses = train_step(engine, [joined], balancer=balancer, ranks=1, keep_graph=False, reduce=list)
 
     cross_entropy, kl = defined(model, verses)
-    wanted = defined(model, own)[0] + 0.5 * WEIGHT * defined(model, general)[1] + 5 * cross_entropy + 3 * kl
+    wanted = defined(model, own)[0] + WEIGHT * defined(model, general)[1] + 5 * cross_entropy + 3 * kl
     wanted.backward()
     assert losses.loss == pytest.approx(wanted.item(), rel=1e-5)
     torch.testing.assert_close(engine.student.model.lm_head.weight.grad, model.lm_head.weight.grad)

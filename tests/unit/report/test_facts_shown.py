@@ -72,7 +72,7 @@ def test_the_p_of_a_shortfall_is_the_doubled_binomial_tail():
 
 
 def test_a_small_drift_is_not_praised_after_a_loss():
-    found = verdict("raft", models(), budget=0.05)
+    found = verdict("raft", models())
     assert found.headline.endswith("It lost 53% of the base's far facts.")
     assert {claim.tone for claim in found.claims if "drift" in claim.text.lower()} == {"even"}
     assert "Not measured: near facts kept" in found.claims[-1].text

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 from page import Page
 from report_fixture import edit_evaluation, open_turn, report, write_open, write_refined, write_run
 
@@ -48,15 +47,6 @@ def test_it_says_what_was_trained_on_what(page: Page) -> None:
     ):
         assert text in head
     assert list(page.sections)[1:] == HEADINGS
-
-
-@pytest.mark.parametrize(("budget", "side"), [(0.05, "above"), (0.07, "within")])
-def test_the_verdict_holds_the_measured_drift_against_a_budget(run: Path, page: Page, budget: float, side: str) -> None:
-    assert "budget" not in page.sections["Verdict"]
-    config = yaml.safe_load((run / "config.yaml").read_text())
-    config["distill"] |= {"balance": "budget", "drift_budget": budget}
-    (run / "config.yaml").write_text(yaml.safe_dump(config))
-    assert f"The drift of RAFT, 0.061, is {side} its budget of {budget}." in report(run).sections["Verdict"]
 
 
 def test_the_verdict_is_computed_from_the_evaluation(page: Page) -> None:
