@@ -93,8 +93,8 @@ def _written_examples(plan: Prepared, bars: Bars, run_dir: Path) -> tuple[data.R
 
 def _trainings(plan: Prepared) -> dict[str, tuple[Config, Path]]:
     """Returns each training's config and its place in the run folder, by method. The run's own method is the last."""
-    baselines = {each.distill.method.value: (each, Path("methods", each.distill.method.value)) for each in plan.others}
-    return baselines | {plan.config.distill.method.value: (plan.config, Path())}
+    baselines = {each.distill.method.key: (each, Path("methods", each.distill.method.key)) for each in plan.others}
+    return baselines | {plan.config.distill.method.key: (plan.config, Path())}
 
 
 def refined_rows(config: Config, prepared: Prepared, bars: Bars, run_dir: Path, name: str = "refined") -> data.RowTable:
@@ -103,7 +103,7 @@ def refined_rows(config: Config, prepared: Prepared, bars: Bars, run_dir: Path, 
         return prepared.train
     if not (run_dir / name / SUMMARY).exists():
         bars.update("Trial of the model", 0, 1)
-        try_model(config, prepared.folder, run_dir)
+        try_model(config.plan, prepared.folder, run_dir)
         bars.update("Trial of the model", 1, 1)
     _refine(config, prepared, bars, run_dir / name, name.replace("refined", "refine"))
     return with_corrected_rewrites(with_refined_answers(prepared.train, run_dir / name), prepared.corrections)

@@ -17,8 +17,10 @@ from actors.runtime.terminal import console, tell
 from raft_ray import data
 from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config
+from raft_ray.config.references import shown
 from raft_ray.config.refine import SELF
 from raft_ray.config.scope import Scope
+from raft_ray.config.streams import training_label
 from raft_ray.documents.store import keep_copy
 from raft_ray.errors import ConfigError
 from raft_ray.models import source
@@ -53,12 +55,12 @@ def running(
         raise ConfigError(
             f"data.train={config.data.train}: its rows are refined already; set refine.enabled=false to train on them"
         )
-    if what or refines or any(one.uses_engines for one, _ in trainings):  # A training alone may have no engines.
+    if what or refines or any(one.plan.uses_engines for one, _ in trainings):  # A training alone may have no engines.
         check_packages(prepared.folder, config.model)
     # A preset brings test questions of its own, which say nothing of other training rows.
     questions = config.data.test or "questions from that table"
     tested = f", tested on {plain(questions)}" if refines and trainings and prepared.test else ""
-    what = what or f"[bold]{config.distill.method.value}[/] on {rows}{tested}"
+    what = what or f"[bold]{training_label(shown(config.distill))}[/] on {rows}{tested}"
     model = f"model {plain(source(config.model))} in {config.model.dtype.value}"
     planned = [one for one, _ in trainings] if prepared.train else []
     store_bytes = 0

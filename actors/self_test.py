@@ -108,7 +108,7 @@ def _resumes(config: Config) -> None:
 
 def _losses_agree(config: Config) -> None:
     work = partial(compare_losses, torch.device("cuda"), vocabulary=32_000)
-    differences = run_task(work, role_options(config, "learner"), 600, "the losses", retries=0, own_process=True)
+    differences = run_task(work, role_options(config.plan, "learner"), 600, "the losses", retries=0, own_process=True)
     if wrong := wrong_losses(differences):
         raise RaftError(f"the GPU differs from the CPU in {', '.join(wrong)}")
 
@@ -123,7 +123,7 @@ def _try_attention(device: torch.device) -> list[int]:
 def _attention_agrees(config: Config) -> None:
     """Tries the attention kernel by itself, since a training would fall back to padded batches and succeed."""
     work = partial(_try_attention, torch.device("cuda"))
-    if sizes := run_task(work, role_options(config, "learner"), 600, "the attention", retries=0, own_process=True):
+    if sizes := run_task(work, role_options(config.plan, "learner"), 600, "the attention", retries=0, own_process=True):
         raise RaftError(
             f"the kernel is missing or differs from the CPU for heads of size {', '.join(map(str, sizes))}, so "
             "trainings fall back to padded batches, which are slower"
@@ -230,7 +230,7 @@ def _result(check: DeviceCheck, gpus: int, folder: Path) -> tuple[CheckStatus, s
     if gpus < check.gpus:
         return CheckStatus.impossible, "needs a GPU" if check.gpus == 1 else f"needs {check.gpus} GPUs"
     config = check.config(gpus, folder)
-    if config.swaps_adapters and gpus and config.model.dtype is Dtype.float32:
+    if config.plan.swaps_adapters and gpus and config.model.dtype is Dtype.float32:
         return CheckStatus.impossible, "needs a GPU that computes in bfloat16"
     if check.work is _attention_agrees and gpus_lack_bfloat16():
         return CheckStatus.impossible, "needs a GPU that computes in bfloat16, so trainings use padded batches"

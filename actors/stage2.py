@@ -30,7 +30,7 @@ from actors.synthesis.written_texts import synthesise
 from actors.training_rows import encode_rows_and_texts
 from raft_ray import data
 from raft_ray.checks.preflight import Prepared
-from raft_ray.config import Config, SyncConfig, settings
+from raft_ray.config import Config, SyncConfig, TrainingPlan, plan_training, settings
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.config.usage import unused
 from raft_ray.distill.order import RowOrder
@@ -48,6 +48,7 @@ from raft_ray.report.model_card import write_card
 from raft_ray.runs.measured_rate import discard_measured_rate
 from raft_ray.runs.records import missing_steps, write_event
 from raft_ray.runs.time_left import forecast
+from raft_ray.runs.trackers import Trackers
 from raft_ray.runs.trained import Trained
 from raft_ray.runs.training_inputs import selection_inputs, training_inputs
 from raft_ray.storage.files import writing
@@ -110,7 +111,9 @@ def train_student(
     release_freed_memory()
     if config.distill.damping.rank:
         with timed("has the damping's bases computed"):
-            training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, made.streams, run_dir, bars))
+            training.bases = ray.put(
+                training_bases(config.plan, prepared.folder, made.encoded, made.streams, run_dir, bars)
+            )
     discard_measured_rate(run_dir, is_measured=config.learner.measure_lr)
     training.forecast = partial(forecast, prepared.scope.of(config))
     rows_ref = ray.put(made.encoded)
@@ -169,7 +172,7 @@ class _Training:
         has_adapter = split(self.original)[1] is not None
         config = self.config
         on_cluster = is_on_cluster(config.run)
-        if config.takes_turns and config.rollout.num_gpus:
+        if config.plan.takes_turns and config.rollout.num_gpus:
             machine = cluster_machine() if on_cluster else this_machine()
             config = with_fitting_adapter(config, self.original, teacher_folder(config, self.original), machine)
         fastest = fastest_sync(config, continues_adapter=has_adapter, on_cluster=on_cluster)
@@ -187,13 +190,15 @@ class _Training:
         config = replace(self.config, sync=sync)
         attach.forget(self.run_dir)
         teacher = teacher_folder(config, self.original)
-        pipeline = start_pipeline(config, self.run_dir, self.order, self.original, teacher)
+        plan = plan_training(config, [part.stream for part in self.order.parts])
+        trackers = partial(Trackers, config, self.run_dir)
+        pipeline = start_pipeline(plan, self.run_dir, self.order, self.original, teacher, trackers)
         try:
             self.bars.update(self.phase, 0, self.order.steps, "engines start")
-            task = self._task(config, pipeline, table, questions)
+            task = self._task(config, plan, pipeline, table, questions)
             watch = Watch(pipeline, self.bars, self.phase, config.learner.timeout, self.forecast)
             if failure := self._supervise(task, watch):
-                proven_at = task.step + probed_versions(config) + sync.max_staleness + 1
+                proven_at = task.step + probed_versions(plan) + sync.max_staleness + 1
                 if task.may_fall_back and watch.step <= proven_at:
                     raise _SyncUnproven(failure)
                 raise RaftError(f"{self.phase}: {failure}")
@@ -203,7 +208,12 @@ class _Training:
 
     @timed("prepares the learners' task")
     def _task(
-        self, config: Config, pipeline: Any, table: list[ray.ObjectRef], questions: ValidationSet | None
+        self,
+        config: Config,
+        plan: TrainingPlan,
+        pipeline: Any,
+        table: list[ray.ObjectRef],
+        questions: ValidationSet | None,
     ) -> LearnerTask:
         """Builds the learners' task, including the checkpoint to resume from.
 
@@ -218,7 +228,7 @@ class _Training:
             check_continues(config.eval, self.run_dir, questions, step)
         settings.save(self.config, self.run_dir / "config.yaml")
         return LearnerTask(
-            config=config,
+            plan=plan,
             folder=self.original,
             table=table,
             pipeline=pipeline,
@@ -240,9 +250,9 @@ class _Training:
         pipeline = task.pipeline
         see_logs = f"see {self.run_dir / 'logs'}"
         try:
-            if not task.config.places_learners_first:  # Otherwise the learners call it themselves.
+            if not task.plan.places_learners_first:  # Otherwise the learners call it themselves.
                 prepare = partial(pipeline.prepare.remote, task.table, task.step)
-                across_restarts(prepare, task.config.rollout.timeout + 120)
+                across_restarts(prepare, task.plan.rollout.timeout + 120)
             # While engines start: a long run's records take minutes to read.
             for file, count in missing_steps(self.run_dir, task.step).items():
                 lacks = f"{self.run_dir / file} lacks {count} of the {task.step} trained steps"

@@ -9,11 +9,11 @@ from actors.runtime.terminal import console, tell
 from raft_ray import data
 from raft_ray.checks.preflight import MANY, Prepared
 from raft_ray.config import Config, ShowReference
+from raft_ray.config.streams import Stream
 from raft_ray.distill.encoding import encode
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.reference import FILE as REFERENCE_FILE
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
-from raft_ray.distill.streams import Stream
 from raft_ray.models.prompts import EncodedRows
 from raft_ray.runs.records import has_begun
 from raft_ray.synthesis.catalogue import encode_stream, training_streams, write_streams
@@ -97,7 +97,7 @@ def _reference_trial(
 
     Returns None if the config needs no such measurement. A training that has begun keeps its earlier result.
     """
-    if not config.shows_reference:
+    if not config.plan.shows_reference:
         return None
     if config.teacher.reference is ShowReference.context:
         return None

@@ -45,7 +45,7 @@ ENGINES = {
 def trained(keys: list[str]) -> tuple[Tensor, Tensor]:
     """All weights in a row, before and after three steps of several micro-batches."""
     config = settings.load("smoke", keys)
-    engine = make_engine(config, resolve(TINY))
+    engine = make_engine(config.plan, resolve(TINY))
 
     def weights() -> Tensor:
         tensors = full_tensors(engine.module.model, config.learner.zero_stage, dtype=torch.float32, device="cpu")

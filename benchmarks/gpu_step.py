@@ -43,7 +43,7 @@ from step_shapes import SHAPES, StreamRows, make_step, write_model
 from actors.distill.ranks import Ranks
 from actors.distill.step_runner import StepRunner
 from actors.distill.student_engine import make_engine
-from raft_ray.config import Config, settings
+from raft_ray.config import Config, plan_training, settings
 from raft_ray.distill.balancers import Balancer, make_balancer
 from raft_ray.distill.pass_sizes import scoring_tokens
 from raft_ray.distill.student import as_trained
@@ -100,13 +100,12 @@ class Bench:
     def learner(self) -> tuple[dict[str, Any], Gradients]:
         """Times the product's step. Also returns the gradient of a first step with a λ of 1, before it is clipped."""
         notices: list[str] = []
-        engine = make_engine(self.config, str(self.folder), bases=self._bases(), notify=notices.append)
-        streams = [each.stream for each in SHAPES[self.case.shape]]
+        plan = plan_training(self.config, [each.stream for each in SHAPES[self.case.shape]])
+        engine = make_engine(plan, str(self.folder), bases=self._bases(), notify=notices.append)
         runner = StepRunner(
             engine,
-            self.config,
+            plan,
             str(self.folder),
-            streams,
             share_prompt=True,
             ranks=Ranks(1, self.device),
             notify=notices.append,
@@ -121,15 +120,15 @@ class Bench:
 
         if self.case.compares_gradients:
             step(Balancer(1.0), self.steps[0], lambda: gradients.extend(_on_host(engine.optimizer.masters)))
-        found = self._time(partial(step, make_balancer(self.config.distill)))
+        found = self._time(partial(step, make_balancer(plan.objective)))
         engine.destroy()
-        return found | {"plan": runner.plan and runner.plan._asdict(), "notices": notices}, gradients
+        return found | {"plan": runner.passes and runner.passes._asdict(), "notices": notices}, gradients
 
     def plain(
         self, losses: Callable[..., Iterator[Tensor]], *, exact: bool = False
     ) -> tuple[dict[str, Any], Gradients]:
         """Times a plain loop, and returns its first gradient too. With `exact` it only takes that, in float32."""
-        is_mixed = not (exact or self.config.trains_adapter)
+        is_mixed = not (exact or self.config.plan.trains_adapter)
         model = self._plain_model()
         if exact or is_mixed:
             model.float()
@@ -165,7 +164,7 @@ class Bench:
 
     def teacher(self) -> dict[str, Any]:
         """Times the product's teacher."""
-        model = load_teacher(self.config, str(self.folder), on_gpu=self.device.type == "cuda")
+        model = load_teacher(self.config.plan, str(self.folder), on_gpu=self.device.type == "cuda")
 
         def work(parts: list[StreamRows]) -> None:
             prompts = [row.teacher_prompt for row in parts[0].rows]
@@ -188,13 +187,13 @@ class Bench:
     def _plain_model(self) -> Any:
         """Returns the model with the learner's adapter, if it has one, and without checkpointing."""
         config = settings.load(self.config, ["learner.gradient_checkpointing=false"])
-        model = as_trained(self._loaded(), config, None).train()
+        model = as_trained(self._loaded(), config.plan, None).train()
         set_bases(model, self._bases())
         return model
 
     def _bases(self) -> Bases:
         """Returns random directions for the damped layers."""
-        inputs = damped_inputs(student(self.config, str(self.folder), settles=False))
+        inputs = damped_inputs(student(self.config.plan, str(self.folder), settles=False))
         shape = next((each.basis.shape for each in inputs.values()), (1, 1))
         basis = np.random.default_rng(0).standard_normal(shape, dtype=np.float32) / shape[1] ** 0.5
         return dict.fromkeys(inputs, basis.astype(np.float16))

@@ -95,18 +95,18 @@ def cell(folder: str, machine: Machine) -> str:
     config = with_planned_sync(chooser.config, folder, folder, machine)
     learner = config.learner
     if learner.num_gpus < 1:
-        words = ["in turns" if config.takes_turns else "together"]
+        words = ["in turns" if config.plan.takes_turns else "together"]
     else:
-        teachers = f" {config.teacher.actors}T" if config.uses_teachers else ""
+        teachers = f" {config.teacher.actors}T" if config.plan.uses_teachers else ""
         words = [f"{learner.num_workers}L {config.rollout.actors}E{teachers}"]
     if learner.zero_stage == 3:
         words.append("ZeRO 3")
     if config.rollout.tensor_parallel > 1:
         words.append(f"{config.rollout.tensor_parallel} GPUs per engine")
     if learner.lora.rank:
-        words.append("4-bit LoRA" if config.trains_on_quantised else "LoRA")
+        words.append("4-bit LoRA" if config.plan.trains_on_quantised else "LoRA")
     whole = config.sync.backend.removeprefix("object_")
-    words.append("hot" if config.swaps_adapters else "factors" if config.sends_factors else whole)
+    words.append("hot" if config.plan.swaps_adapters else "factors" if config.plan.sends_factors else whole)
     return ", ".join(words)
 
 

@@ -67,7 +67,7 @@ def learner(config: Config, folder: str, tokens: int) -> Iterator[None]:
         count, prompt=8, answer=half, response=half, vocabulary=vocabulary, kept=config.distill.top_k
     )
     yield
-    engine = make_engine(config, folder)
+    engine = make_engine(config.plan, folder)
     yield
     for _ in range(3):
         batches = make_micro_batches(rows, samples, total=len(rows), tokens=tokens, share_prompt=True)

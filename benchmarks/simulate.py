@@ -34,7 +34,6 @@ from actors.engine.weight_sync import WeightVersion
 from actors.runtime import cluster
 from raft_ray.config import Config, settings
 from raft_ray.distill.order import RowOrder
-from raft_ray.distill.streams import table_stream
 from raft_ray.distill.trajectory import RolloutBatch, Sample, SampleInfo, Trajectory
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.storage.json_files import read_lines
@@ -137,13 +136,13 @@ def simulate(
     # They compute nothing, so any number of them fits.
     own += [f"sync.max_staleness={staleness}", "rollout.num_cpus=0"]
     config = settings.load("raft", [*own, *(f"{key}={value}" for key, value in keys.items())])
-    order = RowOrder(rows=batch * steps, batch=batch, epochs=1, seed=0, stream=table_stream(config))
+    order = RowOrder(rows=batch * steps, batch=batch, epochs=1, seed=0, stream=config.plan.table)
     table = EncodedRows(EncodedRow(row, [0] * 8, [0] * 8, [0] * 8) for row in range(order.rows))
     with tempfile.TemporaryDirectory() as folder:
         teacher = partial(waiting, WaitingTeacher, times)
         makers = {"rollout": make or partial(waiting, WaitingRollout, times), "teacher": teacher}
         actor: Any = ray.remote(PipelineActor).options(num_cpus=0)
-        pipeline = actor.remote(config, order, folder, lambda role, table, name: makers[role](table, name))
+        pipeline = actor.remote(config.plan, order, folder, lambda role, table, name: makers[role](table, name))
         packed = ray.put("weights")
         ray.get(pipeline.begin.remote(WeightVersion(0, packed), [ray.put(table)]))
         process = psutil.Process(ray.get(pipeline.__ray_call__.remote(lambda _: os.getpid())))

@@ -56,7 +56,7 @@ def main() -> None:
     config.learner.zero_stage = arguments.zero
     folder = models.resolve(config.model.path)
     vocabulary = models.vocabulary_size(folder, config.model)
-    engine = make_engine(config, folder)
+    engine = make_engine(config.plan, folder)
     model = engine.module.model
     own = model.config._attn_implementation
     rows, samples = make_samples(

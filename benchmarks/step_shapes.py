@@ -9,8 +9,8 @@ import torch
 from transformers import AutoConfig, AutoModelForCausalLM
 
 from raft_ray.config import Response
+from raft_ray.config.streams import TABLE, Stream
 from raft_ray.distill.order import SampleId
-from raft_ray.distill.streams import TABLE, Stream
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.models.prompts import EncodedRow
 

@@ -42,10 +42,10 @@ def measure(config: Config, folder: str, model: Any, versions: int, *, in_parts:
     sizes = {"peak": 0, "spilled": 0}
     with cluster(config, store_bytes=object_store_bytes(config, folder) * in_parts):
         actor: Any = ray.remote(RolloutActor).options(**sized_by(config.rollout, keep_memory=False))
-        engine = actor.remote(config, folder, {}, "rollout-0", folder)
+        engine = actor.remote(config.plan, folder, {}, "rollout-0", folder)
         ray.get(engine.ready.remote())
         state = get_state_from_address(ray.get_runtime_context().gcs_address)
-        publisher = Publisher(config, model, 0, hold=lambda _: {})
+        publisher = Publisher(config.plan, model, 0, hold=lambda _: {})
         before = heap()
 
         def look() -> None:

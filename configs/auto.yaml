@@ -1,4 +1,4 @@
-# RAFT+, which is RAFT with rehearsal, written messages and damped updates, fitted to your data, model and machine (docs/auto.md):
+# The stages of RAFT that suit your data, with rehearsal, written messages and damped updates, fitted to your machine (docs/auto.md):
 #   raft-ray run auto data.train=train.csv data.test=test.csv
 # `raft-ray show-config` says what is chosen and why. Any key that you set wins.
 run:
@@ -24,6 +24,7 @@ run:
     - refine.tau
     - refine.attempts
     - refine.fallback_model
+    - distill.method
     - distill.balance
     - distill.fixed_lambda
     - distill.rewordings

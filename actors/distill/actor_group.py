@@ -27,7 +27,7 @@ import ray
 from actors.distill.evaluations import ValidationBatch
 from actors.runtime.remote import MAX_FAILED_STARTS, ActorLost, Hung, failed_twice, timeout_of, within
 from actors.runtime.room import lacks_nodes
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.distill.trajectory import RolloutBatch
 from raft_ray.errors import RaftError
 
@@ -108,10 +108,10 @@ class ActorGroup:
         make: creates the actor with a given name and returns its handle without waiting.
     """
 
-    def __init__(self, role: str, config: Config, make: Callable[[str], Any]) -> None:
-        self.role, self._make, self._max_restarts = role, make, getattr(config, role).max_restarts
-        self._config = config
-        self.timeout = timeout_of(config, role)
+    def __init__(self, role: str, plan: TrainingPlan, make: Callable[[str], Any]) -> None:
+        self.role, self._make, self._max_restarts = role, make, getattr(plan, role).max_restarts
+        self._plan = plan
+        self.timeout = timeout_of(plan, role)
         """Seconds within which a starting or idle actor must respond."""
         self.wanted = 0
         """The target number of actors, including those that still wait for cluster resources."""
@@ -161,7 +161,7 @@ class ActorGroup:
             try:
                 node = await within(ready, self.timeout, actor.name, "starting")
             except Hung:
-                if not (self._config.run.wait_for_nodes and await asyncio.to_thread(lacks_nodes, self._config)):
+                if not (self._plan.waits_for_nodes and await asyncio.to_thread(lacks_nodes, self._plan)):
                     raise
                 logging.warning("%s waits for a node (run.wait_for_nodes)", actor.name)
         actor.node, actor.ready, actor.failed_starts = node, True, []

@@ -100,7 +100,7 @@ def _from_checkpoint(
     with tempfile.TemporaryDirectory() as folder:
         storage.fetch(name, key, Path(folder))
         tensors = _trained(Path(folder), state.zero_stage)
-        model = student(config, source, settles=False)
+        model = student(config.plan, source, settles=False)
         trained = [name for name, parameter in model.named_parameters() if parameter.requires_grad]
         dtype = next(model.parameters()).dtype
         base = whole_path(models.resolve(models.split(source)[0], config.model))

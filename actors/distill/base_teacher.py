@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from actors.distill.probes import evaluating
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.distill.give_aways import without_give_aways
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.pass_sizes import scoring_tokens
@@ -30,7 +30,7 @@ _IDLE: list[Pair] = [([0], [0])]
 
 def score_with_base(
     engine: Any,
-    config: Config,
+    plan: TrainingPlan,
     table: Mapping[int, EncodedRow],
     batch: Sequence[tuple[SampleInfo, list[Trajectory]]],
     most: Callable[[int], int],
@@ -53,18 +53,18 @@ def score_with_base(
     for info, made in batch:
         by_batch[id(made)] += [each for each in made if each.info.sample_id == info.sample_id]
     passes: list[tuple[list[Trajectory], list[Pair]]] = []
-    teacher = config.teacher
-    tokens = scoring_tokens(teacher, engine.module.model) if config.learner.num_gpus else teacher.planned_tokens
+    teacher = plan.teacher
+    tokens = scoring_tokens(teacher, engine.module.model) if plan.learner.num_gpus else teacher.planned_tokens
     for part in by_batch.values():
-        pairs = [(teacher_prompt(table, each.info.sample_id, config), each.token_ids.tolist()) for each in part]
+        pairs = [(teacher_prompt(table, each.info.sample_id, plan), each.token_ids.tolist()) for each in part]
         for group in forward_passes(pairs, tokens, tree_depth):
             passes.append(([part[i] for i in group], [pairs[i] for i in group]))
     # Reduce before the first pass: later, a finished rank would block here while another gathers parameters.
-    idle = most(len(passes)) - len(passes) if config.learner.zero_stage == 3 else 0
+    idle = most(len(passes)) - len(passes) if plan.learner.zero_stage == 3 else 0
     scored: dict[SampleId, tuple[SampleInfo, Sample]] = {}
     with evaluating(engine):
         for part, pairs in passes:
-            found = base_targets(engine, pairs, config.distill.top_k)
+            found = base_targets(engine, pairs, plan.objective.top_k)
             for trajectory, (ids, logprobs, mass) in zip(part, found, strict=True):
                 sample = without_give_aways(Sample(trajectory, ids, logprobs), table)
                 scored[trajectory.info.sample_id] = sample.info(mass), sample

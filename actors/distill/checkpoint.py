@@ -188,7 +188,7 @@ class Checkpoints:
         context = ray.train.get_context()
         task.storage.check_shared()
         self._task, self._storage, self._key = task, task.storage, key
-        self._keep, self._zero_stage = task.config.learner.keep, task.config.learner.zero_stage
+        self._keep, self._zero_stage = task.plan.learner.keep, task.plan.learner.zero_stage
         self._rank, self._ranks = context.get_world_rank(), context.get_world_size()
         self._node, self._first = context.get_node_rank(), context.get_local_rank() == 0
         # Names the temporary folders of this run on every node, so that those of a killed process can be found.
@@ -262,7 +262,7 @@ class Checkpoints:
 
     def finish(self) -> None:
         """Waits until the last checkpoint is uploaded. Raises the upload's error, or `Hung`."""
-        limit = for_bytes(timeout_of(self._task.config, "learner"), self._task.checkpoint_bytes)
+        limit = for_bytes(timeout_of(self._task.plan, "learner"), self._task.checkpoint_bytes)
         if not self._uploads.wait(limit):
             raise Hung(f"learner-{self._rank}: still uploading a checkpoint to {self._storage} after {waited(limit)}")
 
@@ -280,7 +280,7 @@ class Checkpoints:
         """
         if self._state is None:
             return None
-        learner = self._task.config.learner
+        learner = self._task.plan.learner
         with weights_only(), self._readable() as (folder, shards):
             # Frozen weights are the original model's.
             loaded, _ = engine.load_checkpoint(str(shards), tag=TAG, load_module_strict=False)

@@ -16,7 +16,8 @@ from actors.runtime.cluster import log_to_file, role_options, use_threads
 from actors.runtime.progress import Bars
 from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.remote_counts import RemoteCount, remote_count
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
+from raft_ray.config.streams import Stream
 from raft_ray.distill.damping import (
     STRESSED_TOKENS,
     SharedPass,
@@ -27,7 +28,6 @@ from raft_ray.distill.damping import (
     tokens_to_read,
 )
 from raft_ray.distill.reused_targets import group_targets, stored_groups
-from raft_ray.distill.streams import Stream
 from raft_ray.distill.teacher import load_teacher
 from raft_ray.models.damped_adapter import FILE, Bases, damped_inputs, read_bases
 from raft_ray.models.head import Pair
@@ -44,7 +44,7 @@ _PHASE = "Stage 2: damping"
 
 
 def training_bases(
-    config: Config, folder: str, table: EncodedRows, streams: Sequence[Stream], run_dir: Path, bars: Bars
+    plan: TrainingPlan, folder: str, table: EncodedRows, streams: Sequence[Stream], run_dir: Path, bars: Bars
 ) -> Bases:
     """Returns each layer's fixed input directions, to which `distill.damping` restricts the weight updates.
 
@@ -58,15 +58,15 @@ def training_bases(
         taught_rows, held_rows, stressed_rows = rows_by_role(table, streams)
         once, repeated = split_repeated(table, held_rows)
         kept = sample_pairs(table, once)
-        groups = _scored_groups(config, table, once, repeated)
+        groups = _scored_groups(plan, table, once, repeated)
         stressed = sample_pairs(table, [*repeated, *stressed_rows], STRESSED_TOKENS)
-        taught = sample_pairs(table, taught_rows, tokens_to_read(table, config.distill.damping.rank))
-        options = role_options(config, "teacher" if config.uses_teachers else "learner")
-        work = partial(_compute, config, folder, kept, groups, taught, stressed, options["num_gpus"] > 0, run_dir)
+        taught = sample_pairs(table, taught_rows, tokens_to_read(table, plan.objective.damping_rank))
+        options = role_options(plan, "teacher" if plan.uses_teachers else "learner")
+        work = partial(_compute, plan, folder, kept, groups, taught, stressed, options["num_gpus"] > 0, run_dir)
         who = f"the damping ({run_dir / 'logs' / 'damping.log'})"
         bars.update(_PHASE, 0, 100)
         with remote_count(lambda percent: bars.update(_PHASE, percent, 100)) as count:
-            stored = run_task(partial(work, count), options, timeout_of(config, "learner"), who, own_process=True)
+            stored = run_task(partial(work, count), options, timeout_of(plan, "learner"), who, own_process=True)
         write_whole(run_dir / FILE, stored)
         bars.update(_PHASE, 100, 100)
     return read_bases(run_dir)
@@ -87,15 +87,17 @@ def rows_by_role(table: EncodedRows, streams: Sequence[Stream]) -> tuple[list[in
     return taught, held, stressed
 
 
-def _scored_groups(config: Config, table: EncodedRows, once: list[int], repeated: list[int]) -> list[list[EncodedRow]]:
+def _scored_groups(
+    plan: TrainingPlan, table: EncodedRows, once: list[int], repeated: list[int]
+) -> list[list[EncodedRow]]:
     """Returns a sample of the groups in which the teacher scores the rehearsed text, if it scores all of that text.
 
     The damping then reads these groups, and leaves their targets in the user's cache for the teacher.
     """
-    if not (config.uses_teachers and config.teacher.path is None):
+    if not (plan.uses_teachers and plan.teacher.path is None):
         return []
     wanted = {*once, *repeated}
-    groups = [group for group in stored_groups(config, table) if any(row.row in wanted for row in group)]
+    groups = [group for group in stored_groups(plan, table) if any(row.row in wanted for row in group)]
     rows = [row for group in groups for row in group]
     if wanted - {row.row for row in rows} or any(row.teacher_prompt != row.prompt for row in rows):
         return []
@@ -103,7 +105,7 @@ def _scored_groups(config: Config, table: EncodedRows, once: list[int], repeated
 
 
 def _compute(
-    config: Config,
+    plan: TrainingPlan,
     folder: str,
     kept: list[Pair],
     groups: list[list[EncodedRow]],
@@ -114,14 +116,14 @@ def _compute(
     percent: RemoteCount,
 ) -> bytes:
     log_to_file(run_dir, "damping")
-    use_threads(config.teacher.threads)
-    layers = list(damped_inputs(student(config, folder, settles=False)))
-    model = load_teacher(config, folder, on_gpu=on_gpu)
-    rank = config.distill.damping.rank
-    targets = partial(group_targets, model, config, output_identity(model, folder))
+    use_threads(plan.teacher.threads)
+    layers = list(damped_inputs(student(plan, folder, settles=False)))
+    model = load_teacher(plan, folder, on_gpu=on_gpu)
+    rank = plan.objective.damping_rank
+    targets = partial(group_targets, model, plan, output_identity(model, folder))
     shared = [SharedPass([(row.prompt, list(row.response)) for row in rows], partial(targets, rows)) for rows in groups]
     # Otherwise the teacher would pad a group, or read it in several passes.
-    if shared and all(_is_one_tree(model, each.pairs, config.teacher.planned_tokens) for each in shared):
+    if shared and all(_is_one_tree(model, each.pairs, plan.teacher.planned_tokens) for each in shared):
         kept = []
     else:
         shared = []

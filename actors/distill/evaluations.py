@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from actors.distill.model_export import adapter_folder_of, move_model
-from raft_ray.config import Config, EvalConfig, Keep
+from raft_ray.config import EvalConfig, Keep, TrainingPlan
 from raft_ray.distill.selection import (
     best,
     best_trained,
@@ -143,8 +143,8 @@ class Validation:
         steps: the run's total number of steps.
     """
 
-    def __init__(self, config: Config, run_dir: Path, records: RunRecords, steps: int) -> None:
-        self._config, self._asked, self._steps = config, config.eval, steps
+    def __init__(self, plan: TrainingPlan, run_dir: Path, records: RunRecords, steps: int) -> None:
+        self._plan, self._asked, self._steps = plan, plan.validation, steps
         self._run_dir, self._records = run_dir, records
         self.questions: ValidationSet | None = None
         """The validation set used in every evaluation."""
@@ -162,7 +162,7 @@ class Validation:
     def evaluation_of(self, version: int) -> ValidationRound | None:
         """Starts and returns the evaluation of `version`, or returns None if it is not due or already recorded."""
         self.going = None
-        if self.questions is not None and self._config.evaluates(version, self._steps) and version not in self.lines:
+        if self.questions is not None and self._plan.evaluates(version, self._steps) and version not in self.lines:
             earlier = (line.get("token_limit", 0) for step, line in self.lines.items() if step < version)
             self.going = ValidationRound(version, self.questions, max(earlier, default=0))
         return self.going

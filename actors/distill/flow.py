@@ -35,7 +35,7 @@ from actors.engine.weight_sync import WeightVersion
 from actors.runtime.cluster import samples_in_bursts
 from actors.runtime.loops import Loops
 from actors.runtime.remote import ActorLost, DataLost, StartFailed, for_bytes, timeout_of, within
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.distill.ledger import Ledger
 from raft_ray.distill.order import Phase, RowOrder, SampleId
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo, given_trajectories
@@ -57,7 +57,7 @@ class Flow:
 
     def __init__(
         self,
-        config: Config,
+        plan: TrainingPlan,
         order: RowOrder,
         table: EncodedRows,
         records: RunRecords,
@@ -68,9 +68,9 @@ class Flow:
     ) -> None:
         self.ledger = Ledger(
             order,
-            config.sync.max_staleness,
+            plan.sync.max_staleness,
             step=published.version,
-            max_failures=config.rollout.max_failures,
+            max_failures=plan.rollout.max_failures,
             quarantined=records.quarantined(),
         )
         self.published = published
@@ -80,20 +80,20 @@ class Flow:
         """The error of the last actor that died while it worked on a rollout batch."""
         self.evaluation: ValidationRound | None = None
         """The unfinished evaluation of the published weight version, if any."""
-        self.loops = Loops(config.learner.timeout)
+        self.loops = Loops(plan.learner.timeout)
         """The actors' background loops. A failure in one is raised in every waiting pipeline call."""
-        self._config, self._table, self._records = config, table, records
+        self._plan, self._table, self._records = plan, table, records
         self._metrics, self._limits = metrics, metrics.limits
         self._rollouts, self._teachers = rollouts, teachers
         self._generated = ScoringQueue()
         self._idle: dict[str, ActorState] = {}
         """Rollout actors that wait for work, in the order in which they came."""
-        self._phase = Phase.training if config.takes_turns else None
+        self._phase = Phase.training if plan.takes_turns else None
         """The current phase if vLLM engines and learners take turns on the GPUs; otherwise None."""
         self._held: list[tuple[ActorState, Any]] | None = None
         """The actors paused for a weight push, each with its handle at that time; None outside a push."""
-        self._in_bursts = samples_in_bursts(config)
-        self.growth = Growth(config, self.loops, rollouts, partial(self._begin, rollouts))
+        self._in_bursts = samples_in_bursts(plan)
+        self.growth = Growth(plan, self.loops, rollouts, partial(self._begin, rollouts))
 
     def start(self) -> None:
         for group in (self._teachers, self._rollouts):
@@ -138,7 +138,7 @@ class Flow:
         for actor, handle in self._held or ():
             actor.has(published.version, handle)
         self._held = None
-        if self._config.sync.in_flight and published.packed is not None:
+        if self._plan.sync.in_flight and published.packed is not None:
             for actor in self._rollouts:
                 if actor.state is Activity.GENERATING:
                     self.loops.spawn(self._offer(actor))
@@ -165,14 +165,14 @@ class Flow:
         """
         if not self._unloadable:
             return False
-        works = self.evaluation is not None or (self._config.needs_rollouts and self.ledger.needs_rollouts(step))
+        works = self.evaluation is not None or (self._plan.needs_rollouts and self.ledger.needs_rollouts(step))
         held = self._held is not None or any(actor.version == self.published.version for actor in self._rollouts)
         return works and not held
 
     @property
     def _unloadable(self) -> bool:
         """Whether the current weights are missing from the object store, because they were pushed or lost."""
-        return self.published.packed is None and self._config.uses_engines
+        return self.published.packed is None and self._plan.uses_engines
 
     def _working(self) -> list[str]:
         """Names of the rollout actors that have work."""
@@ -235,7 +235,7 @@ class Flow:
             infos = await within(infos_ref, limit, actor.who, f"generating {batch}")
             self._metrics.worked(batch.step, "rollout", actor.name, clock())
             # Scale the time to a response of maximum length, which a later batch may contain.
-            whole = self._config.longest_rollout / max(1, *(info.length for info in infos))
+            whole = self._plan.longest_rollout / max(1, *(info.length for info in infos))
             self._limits.took("generate", clock() * whole, rows)
         actor.rows += rows
         self._record_generated(batch, infos, trajectories)
@@ -243,7 +243,7 @@ class Flow:
     def _record_generated(self, batch: RolloutBatch, infos: list[SampleInfo], trajectories: ray.ObjectRef) -> None:
         rows = [(self._table[each.row], info.length) for each, info in zip(batch.sample_ids, infos, strict=True)]
         self.ledger.generated(batch, (len(row.prompt) + len(row.answer) + length for row, length in rows))
-        if self._config.learners_score:  # Each rank picks its rows out of their rollout batch.
+        if self._plan.learners_score:  # Each rank picks its rows out of their rollout batch.
             self.ledger.scored(batch, [(info, trajectories) for info in infos])
         else:
             tokens = sum(len(row.teacher_prompt) + length for row, length in rows)
@@ -254,7 +254,7 @@ class Flow:
     async def _evaluate(self, actor: ActorState, part: ValidationBatch) -> None:
         """Has a rollout actor answer a batch of validation questions, and records the answers."""
         longest, count = max(each.limit for each in part.questions.values()), len(part.questions)
-        kind, most = f"answer {longest}", self._rollouts.timeout * max(1, longest / self._config.rollout.max_new_tokens)
+        kind, most = f"answer {longest}", self._rollouts.timeout * max(1, longest / self._plan.rollout.max_new_tokens)
         with self._metrics.doing(actor, Activity.EVALUATING, part.step) as clock:
             limit = self._limits.of(kind, most, count)
             call = actor.handle.answer.remote(part)
@@ -275,7 +275,7 @@ class Flow:
             first = await self._teachers.while_alive(actor, self._generated.get)
             work = [
                 first,
-                *self._generated.companions(first, self._config.teacher.planned_tokens, self._teachers.placed),
+                *self._generated.companions(first, self._plan.teacher.planned_tokens, self._teachers.placed),
             ]
             actor.batch = first.batch
             try:
@@ -290,7 +290,7 @@ class Flow:
                 for each in work:
                     failures = each.batch.failures + (actor.state is Activity.SCORING)
                     # Another teacher scores what is sampled already. Only a batch that was scored alone is blamed.
-                    if failures < self._config.rollout.max_failures or len(work) > 1:
+                    if failures < self._plan.rollout.max_failures or len(work) > 1:
                         self._generated.put_nowait(each._replace(batch=replace(each.batch, failures=failures)))
                         actor.batch = None
                 raise
@@ -322,7 +322,7 @@ class Flow:
                 return
             if weights.packed is None:  # Another actor found the weights lost after this one got its batch.
                 raise DataLost(f"{actor.who}: the weights of version {weights.version} are lost")
-            limit = self._limits.of("load", for_bytes(timeout_of(self._config, "sync"), weights.bytes_to_load))
+            limit = self._limits.of("load", for_bytes(timeout_of(self._plan, "sync"), weights.bytes_to_load))
             doing = f"loading weights of version {weights.version}"
             try:
                 await within(handle.load_weights.remote(weights), limit, actor.who, doing)
@@ -374,7 +374,7 @@ class Flow:
             del self._idle[actor.name]
             actor.batch = batch
             actor.called.set()
-        while self._config.uses_given_trajectories and (given := self.ledger.take(self._config.teacher.actors)):
+        while self._plan.uses_given_trajectories and (given := self.ledger.take(self._plan.teacher.actors)):
             made = given_trajectories(given, self._table, self.published.version)
             self._record_generated(given, [each.info for each in made], ray.put(made))
         if self.ledger.capacity.ready != ready:
@@ -386,14 +386,14 @@ class Flow:
         them."""
         if self.evaluation is not None:
             return self.evaluation.take() if self._phase in (None, Phase.evaluating) else None
-        if not self._config.needs_rollouts or self._phase not in (None, Phase.sampling):
+        if not self._plan.needs_rollouts or self._phase not in (None, Phase.sampling):
             return None
-        config, engines = self._config, self._rollouts.placed
-        if config.merges_steps and config.rollout.num_gpus and not (self._in_bursts and engines == 1):
+        plan, engines = self._plan, self._rollouts.placed
+        if plan.merges_steps and plan.rollout.num_gpus and not (self._in_bursts and engines == 1):
             return self._take_for_gpu(engines)
-        if config.merges_steps and engines == 1:
+        if plan.merges_steps and engines == 1:
             return self.ledger.take_admitted(waits=self._in_bursts)
-        return self.ledger.take(engines, config.rollout.batch_rows)
+        return self.ledger.take(engines, plan.rollout.batch_rows)
 
     def _take_for_gpu(self, engines: int) -> RolloutBatch | None:
         """Takes an engine's share of all steps that the staleness bound admits, where sampling overlaps with training.
@@ -401,7 +401,7 @@ class Flow:
         A GPU takes about as long for a hundred responses as for a few, so a step is cut only if there are more engines
         than steps. A single engine samples half of the steps while the learners train on the other half.
         """
-        steps = self._config.sync.max_staleness + 1
+        steps = self._plan.sync.max_staleness + 1
         if engines >= steps:
             return self.ledger.take(math.ceil(engines / steps))
         return self.ledger.take_admitted(math.ceil(steps / max(2, engines)), waits=True)

@@ -79,12 +79,12 @@ def train_loop(arguments: dict[str, Any]) -> None:
     """Trains the student on one learner rank.
 
     Ray Train calls it in each worker, and again after a restart. `arguments["task"]` is the `LearnerTask` with the
-    config, data and checkpoint location.
+    plan, data and checkpoint location.
     """
     task: LearnerTask = arguments["task"]
     context = ray.train.get_context()
     log_to_file(Path(task.run_dir), f"learner-{context.get_world_rank()}")
-    timeout = task.config.learner.timeout
+    timeout = task.plan.learner.timeout
     if across_restarts(task.pipeline.stopped.remote, timeout):
         return
     try:
@@ -112,29 +112,28 @@ class Rank:
 
     @timed("starts the learner")
     def __init__(self, task: LearnerTask, rank: int, ranks: int) -> None:
-        config = task.config
-        self.task, self.config = task, config
+        plan = task.plan
+        self.task, self.plan = task, plan
         self.rank, self.world_size = rank, ranks
         self.name = f"learner-{rank}"
-        self.table: EncodedRows = ray.get(TableRefs(*task.table).rows, timeout=config.learner.timeout)
-        self.streams = [part.stream for part in task.order.parts]
-        self.balancer = make_balancer(config.distill)
-        self.brake = Brake(None if config.uses_replay else config.distill.rehearsal.max_drift)
+        self.table: EncodedRows = ray.get(TableRefs(*task.table).rows, timeout=plan.learner.timeout)
+        self.balancer = make_balancer(plan.objective)
+        self.brake = Brake(plan.objective.max_drift)
         # Validation chooses the end of a training that has it.
-        self.learned = LearnedRows(task.order, config.learner.learned_at, may_end=not config.eval.every)
-        use_threads(config.learner.threads)
-        if (config.places_learners_first or config.takes_turns or config.shares_gpus) and rank == 0:
+        self.learned = LearnedRows(task.order, plan.learner.learned_at, may_end=not plan.validation.every)
+        use_threads(plan.learner.threads)
+        if (plan.places_learners_first or plan.takes_turns or plan.shares_gpus) and rank == 0:
             # vLLM engines on a shared GPU must start before any rank loads its model. Other ranks wait for this one.
             self._call(task.pipeline.prepare.remote(task.table, task.step))
         self.checkpoints = Checkpoints(task, self._call(task.pipeline.checkpoint_key.remote()))
         # Seeds dropout. Restoring a checkpoint replaces the random states.
-        torch.manual_seed(np.random.SeedSequence([config.run.seed, rank]).generate_state(1)[0].item())
-        self.turns = LearnerTurns(config, rank, lambda phase: self._call(task.pipeline.pass_turn.remote(phase)))
+        torch.manual_seed(np.random.SeedSequence([plan.seed, rank]).generate_state(1)[0].item())
+        self.turns = LearnerTurns(plan, rank, lambda phase: self._call(task.pipeline.pass_turn.remote(phase)))
         checked = rank == 0 and not self._call(task.pipeline.has_begun.remote())
-        with starting_threads(config.learner.threads) if config.needs_teacher else nullcontext():
-            bases = ray.get(task.bases, timeout=config.learner.timeout) if task.bases else None
+        with starting_threads(plan.learner.threads) if plan.needs_teacher else nullcontext():
+            bases = ray.get(task.bases, timeout=plan.learner.timeout) if task.bases else None
             self.deepspeed_engine = make_engine(
-                config,
+                plan,
                 task.folder,
                 universal=self.checkpoints.universal,
                 checked=checked,
@@ -146,9 +145,8 @@ class Rank:
         self.ranks = Ranks(ranks, self.device)
         self.runner = StepRunner(
             self.deepspeed_engine,
-            config,
+            plan,
             task.folder,
-            self.streams,
             share_prompt=task.order.stream.scored and self._may_share(),
             ranks=self.ranks,
             notify=self._notify,
@@ -156,14 +154,14 @@ class Rank:
         )
         self.trained = task.trained
         """The provenance that is saved with the model, updated by each evaluation."""
-        pairs = self._call(task.pipeline.known_base.remote()) if config.eval.every else None
+        pairs = self._call(task.pipeline.known_base.remote()) if plan.validation.every else None
         # Must precede `restore`, while the DeepSpeed engine still has the original weights.
-        self.drift = DriftMeter(self.deepspeed_engine, config, pairs) if pairs else None
-        self.probes_left = probed_versions(config)
+        self.drift = DriftMeter(self.deepspeed_engine, plan, pairs) if pairs else None
+        self.probes_left = probed_versions(plan)
         self.nonfinite_steps = 0
         """The number of consecutive steps skipped for non-finite gradients."""
         self.publisher = Publisher(
-            config,
+            plan,
             self.student.model,
             rank,
             lambda version: self._call(task.pipeline.hold.remote(version)),
@@ -184,7 +182,7 @@ class Rank:
             raise
 
     def _train(self) -> None:
-        learner, steps = replace(self.config.learner, lr=self._peak_rate()), self.task.order.steps
+        learner, steps = replace(self.plan.learner, lr=self._peak_rate()), self.task.order.steps
         start = self._begin()
         done, ends = start, self._evaluate(start) or self._has_learned_all(start)
         clock, saved = Clock(torch.get_device_module(self.device).synchronize), monotonic()
@@ -196,11 +194,11 @@ class Rank:
                 batch = self._next_batch(step)
             batch = self._unless_interrupted(batch, step)
             clock.lap("wait")
-            if self.config.learners_score:
+            if self.plan.learners_score:
                 announce(self.name, "scoring", step)
                 batch = score_with_base(
                     self.deepspeed_engine,
-                    self.config,
+                    self.plan,
                     self.table,
                     batch,
                     self.ranks.max,
@@ -246,10 +244,10 @@ class Rank:
                 self._save(step + 1, in_background=is_large, is_last=is_last)
                 saved = monotonic()
                 clock.lap("checkpoint")
-        if self.config.eval.keep is not Keep.best:
+        if self.plan.validation.keep is not Keep.best:
             self._export(done, str(Path(self.task.run_dir) / "model"))
         self.checkpoints.finish()
-        if self.config.eval.keep is Keep.best and self.rank == 0:
+        if self.plan.validation.keep is Keep.best and self.rank == 0:
             self._call(partial(self.task.pipeline.adopt.remote, self.trained))
 
     def _unless_interrupted[T](self, answer: T | None, step: int) -> T:
@@ -291,13 +289,13 @@ class Rank:
         """Returns whether to save a checkpoint now. All ranks agree, although their `seconds` since the last one
         differ.
         """
-        every, minutes = self.config.learner.checkpoint_every, self.config.learner.checkpoint_minutes
+        every, minutes = self.plan.learner.checkpoint_every, self.plan.learner.checkpoint_minutes
         return bool((every and step % every == 0) or (minutes and self.ranks.max(int(seconds >= 60 * minutes))))
 
     @timed("finds the learning rate")
     def _peak_rate(self) -> float:
         """Returns the peak learning rate. The first learners measure it, while they have the original weights."""
-        learner, pipeline = self.config.learner, self.task.pipeline
+        learner, pipeline = self.plan.learner, self.task.pipeline
         if not learner.measure_lr:
             return learner.lr
         if stored := self._call(partial(pipeline.stored_rate.remote)):
@@ -307,9 +305,9 @@ class Rank:
             if self.rank == 0:
                 self._call(partial(pipeline.measures_rate.remote, done, BATCHES, rate))
 
-        general = general_pairs(models.load_chat(self.task.folder, self.config.model))
+        general = general_pairs(models.load_chat(self.task.folder, self.plan.model))
         probe = FirstStep(self.deepspeed_engine, general, learner.planned_tokens)
-        effect = wanted_effect(self.task.order.steps, is_damped=self.config.distill.damping.rank > 0)
+        effect = wanted_effect(self.task.order.steps, is_damped=self.plan.objective.damping_rank > 0)
         rate = measure_rate(probe, probe_batches(self.table), guess=learner.lr, effect=effect, progress=report)
         del probe
         torch.cuda.empty_cache()  # Other processes may share the GPU that held the probe's copies.
@@ -330,16 +328,14 @@ class Rank:
         if of_balancer.keys() == self.balancer.state_dict().keys():
             self.balancer.load_state_dict(of_balancer)
         step = state.step if state else 0
-        weights = self._with_probe(self.publisher.offer(step)) if self.config.uses_engines else WeightVersion(step)
+        weights = self._with_probe(self.publisher.offer(step)) if self.plan.uses_engines else WeightVersion(step)
         if self.rank == 0:
             self._call(self.task.pipeline.begin.remote(weights, self.task.table))
         torch.distributed.barrier()
         return step
 
     def _with_probe(self, weights: WeightVersion) -> WeightVersion:
-        return replace(
-            weights, probe=make_probe(self.deepspeed_engine, self.config.model, self.task.folder, self.table)
-        )
+        return replace(weights, probe=make_probe(self.deepspeed_engine, self.plan.model, self.task.folder, self.table))
 
     def _next_batch(self, step: int) -> list[tuple[SampleInfo, Any]] | None:
         """Fetches this rank's samples for `step`, or returns None on an interrupt. Lost samples are generated again."""
@@ -400,16 +396,16 @@ class Rank:
     def _weights(self, version: int) -> WeightVersion:
         """Publishes the weights if rollouts or an evaluation need them; otherwise returns only the version number."""
         steps = self.task.order.steps
-        if self.config.needs_rollouts and version < steps and self._is_needed(version):
+        if self.plan.needs_rollouts and version < steps and self._is_needed(version):
             weights = self._publish(version)
-        elif self.config.evaluates(version, steps):
+        elif self.plan.evaluates(version, steps):
             weights = self.publisher.offer(version)
         else:
             return WeightVersion(version)
-        step = version + self.config.sync.max_staleness
-        skips = [step % stream.every > 0 for stream in self.streams if stream.response is Response.sampled]
+        step = version + self.plan.sync.max_staleness
+        skips = [step % stream.every > 0 for stream in self.plan.streams if stream.response is Response.sampled]
         # No vLLM engine loads the version of a step that skips all sampled streams.
-        if (self.probes_left or is_probed_later(self.config.sync, version)) and not (skips and all(skips)):
+        if (self.probes_left or is_probed_later(self.plan.sync, version)) and not (skips and all(skips)):
             weights = self._with_probe(weights)
             self.probes_left = max(0, self.probes_left - 1)
             if self.publisher.push and weights.packed is None and weights.probe:
@@ -418,7 +414,7 @@ class Rank:
 
     def _is_needed(self, version: int) -> bool:
         """Returns whether a rollout actor may load `version`. All ranks decide alike."""
-        if not samples_in_bursts(self.config):
+        if not samples_in_bursts(self.plan):
             return True
         is_needed = self.rank == 0 and self._call(self.task.pipeline.needs_weights.remote(version))
         return bool(self.ranks.max(int(is_needed)))
@@ -436,7 +432,7 @@ class Rank:
         counts = sum(batch.tokens for batch in batches), sum(batch.input_ids.numel() for batch in batches)
         tokens, input_tokens = self.ranks.sum([float(count) for count in counts])
         others: dict[str, float | None] = {}
-        for stream in self.streams[1:]:
+        for stream in self.plan.streams[1:]:
             own = losses.by_stream.get(stream.name)
             if stream.cross_entropy:
                 others[f"{stream.name}_ce"] = own.cross_entropy if own else None
@@ -454,7 +450,7 @@ class Rank:
             "tokens": int(tokens),
             "input_tokens": int(input_tokens),
             "grad_norm": float(self.deepspeed_engine.get_global_grad_norm()),
-            "temperature": self.config.distill.temperature if self.config.needs_teacher else None,
+            "temperature": self.plan.objective.temperature if self.plan.needs_teacher else None,
             **others,
         }
 
@@ -482,16 +478,16 @@ class Rank:
             Whether training should stop early.
         """
         pipeline = self.task.pipeline
-        if not self.config.evaluates(version, self.task.order.steps):
+        if not self.plan.evaluates(version, self.task.order.steps):
             return False
         with self.turns.of_engines(self.deepspeed_engine, Phase.evaluating):
-            answered = (self.config.takes_turns or self.drift is None) and self._wait_for_answers(version)
+            answered = (self.plan.takes_turns or self.drift is None) and self._wait_for_answers(version)
         self._unless_interrupted(answered, version)
         if self.drift is None:  # This is the evaluation of the original model.
-            self.drift = DriftMeter(self.deepspeed_engine, self.config, self._call(pipeline.known_base.remote()))
+            self.drift = DriftMeter(self.deepspeed_engine, self.plan, self._call(pipeline.known_base.remote()))
         drift = self.drift.measure()
         validation = TableRefs(*self.task.table).validation
-        gold = ray.get(validation, timeout=self.config.learner.timeout).gold if validation else []
+        gold = ray.get(validation, timeout=self.plan.learner.timeout).gold if validation else []
         loss = self.drift.answer_loss(gold) if gold else None
         self._unless_interrupted(self._wait_for_answers(version), version)
         reported = None if self.rank else drift
@@ -517,18 +513,18 @@ class Rank:
         """
         adapter = None
         place = {"num_cpus": 0, **on_node(self.task.node)}
-        original = self.config.model, self.task.folder
+        original = self.plan.model, self.task.folder
         # Not longer than the other ranks wait.
         finish = partial(self._call, what="the export of the model", patience=1)
         # An adapter on a quantised base is merged into the original weights where these are read.
-        shards = () if self.config.trains_on_quantised else self.publisher.shards(version)
+        shards = () if self.plan.trains_on_quantised else self.publisher.shards(version)
         # Without a GPU, the training itself takes the host's memory.
-        room = 2 * PACKED_BYTES if self.config.learner.num_gpus else 0
+        room = 2 * PACKED_BYTES if self.plan.learner.num_gpus else 0
         last, count = write_shards(*original, shards, target, place, finish, room)
-        if self.config.learner.lora.rank:
-            tensors = dict(adapter_tensors(self.student.model, self.config.learner.zero_stage))
+        if self.plan.learner.lora.rank:
+            tensors = dict(adapter_tensors(self.student.model, self.plan.learner.zero_stage))
             if self.rank == 0:
-                base = models.resolve(models.split(self.task.folder)[0], self.config.model)
+                base = models.resolve(models.split(self.task.folder)[0], self.plan.model)
                 adapter = adapter_files(self.student.model, tensors, base)
         if self.rank == 0:
             task: Any = export_model.options(**place)
@@ -537,7 +533,7 @@ class Rank:
 
     def _may_share(self) -> bool:
         may, notice = may_share_prompts(
-            self.deepspeed_engine, self.config, self.table, lambda error: self.ranks.sum([error])[0] / self.world_size
+            self.deepspeed_engine, self.plan, self.table, lambda error: self.ranks.sum([error])[0] / self.world_size
         )
         if notice and self.rank == 0:
             self._call(partial(self.task.pipeline.notice.remote, notice))
@@ -552,7 +548,7 @@ class Rank:
             patience: the timeout as a multiple of `learner.timeout`. Above 1, the pipeline's own timeout comes first,
                 and its message says more.
         """
-        limit = timeout_of(self.config, "learner") * patience
+        limit = timeout_of(self.plan, "learner") * patience
         try:
             return across_restarts(ref, limit) if isinstance(ref, partial) else ray.get(ref, timeout=limit)
         except ray.exceptions.GetTimeoutError as error:

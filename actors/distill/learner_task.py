@@ -7,7 +7,7 @@ import ray
 
 from actors.distill.storage import Storage
 from actors.runtime.remote import for_bytes
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.distill.order import RowOrder
 from raft_ray.runs.trained import Trained
 
@@ -24,9 +24,9 @@ class TableRefs(NamedTuple):
 
 @dataclass
 class LearnerTask:
-    """The inputs of every training worker: config, model folder, data, pipeline actor and checkpoint storage."""
+    """The inputs of every training worker: plan, model folder, data, pipeline actor and checkpoint storage."""
 
-    config: Config
+    plan: TrainingPlan
     folder: str
     table: list[ray.ObjectRef]
     """References of the encoded training rows, of all streams, and of the validation set, if any."""
@@ -58,4 +58,4 @@ class LearnerTask:
 
         This is `learner.checkpoint_grace`, scaled up for large checkpoints.
         """
-        return round(for_bytes(self.config.learner.checkpoint_grace, self.checkpoint_bytes), 1)
+        return round(for_bytes(self.plan.learner.checkpoint_grace, self.checkpoint_bytes), 1)

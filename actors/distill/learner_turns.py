@@ -21,7 +21,7 @@ from typing import Any
 import torch
 from torch.utils._pytree import tree_leaves
 
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.distill.order import Phase
 from raft_ray.system.machine import pins_host_memory
 
@@ -50,12 +50,12 @@ class LearnerTurns:
             train_step(...)
     """
 
-    def __init__(self, config: Config, rank: int, pass_turn: Callable[[Phase], None]) -> None:
+    def __init__(self, plan: TrainingPlan, rank: int, pass_turn: Callable[[Phase], None]) -> None:
         self._rank, self._pass_turn = rank, pass_turn
         self._frozen: Parked = []
         self._phases = set[Phase]()
-        if config.takes_turns:
-            self._phases = {Phase.evaluating, *([Phase.sampling] if config.needs_rollouts else [])}
+        if plan.takes_turns:
+            self._phases = {Phase.evaluating, *([Phase.sampling] if plan.needs_rollouts else [])}
             self._pass(Phase.training)
 
     @contextmanager

@@ -14,7 +14,7 @@ from ray.util.metrics import Gauge
 
 from actors.distill.actor_group import Activity, ActorState
 from actors.runtime.remote import Limits
-from raft_ray.config import Config, LearnerConfig
+from raft_ray.config import LearnerConfig, TrainingPlan
 from raft_ray.distill.elastic import Load, bottleneck
 from raft_ray.runs.records import RunRecords
 from raft_ray.runs.spans import Span, loads
@@ -132,13 +132,13 @@ class Metrics:
             seconds -= sum(line["seconds"]["wait"] for _, line in list(self._steps)[-count:] if not line["epoch"])
         return max(0.0, seconds) / count
 
-    def advice(self, config: Config) -> str | None:
+    def advice(self, plan: TrainingPlan) -> str | None:
         """Returns advice on the role that is the bottleneck of recent steps, or None before two steps are done.
 
         Only completed steps count, since the learners report their times at the end of a step.
         """
         recent = loads(self._spans, self._steps[0][0], self._steps[-1][0]) if self._steps else {}
-        found = bottleneck(recent, overlap=config.sync.max_staleness > 0, sleep_mode=config.takes_turns)
+        found = bottleneck(recent, overlap=plan.sync.max_staleness > 0, sleep_mode=plan.takes_turns)
         return found.advice if found else None
 
     def loads(self, since: float) -> dict[str, Load]:

@@ -36,7 +36,7 @@ from actors.engine.weight_sync import WeightVersion
 from actors.runtime import attach
 from actors.runtime.cluster import log_to_file
 from actors.runtime.remote import is_restarted
-from raft_ray.config import Config, SyncBackend
+from raft_ray.config import SyncBackend, TrainingPlan
 from raft_ray.distill.elastic import ElasticPolicy
 from raft_ray.distill.order import Phase, RowOrder, SampleId
 from raft_ray.distill.trajectory import SampleInfo
@@ -63,23 +63,29 @@ class PipelineActor:
 
     Args:
         make: `make(role, table, name)` creates an actor and returns its handle without waiting.
+        trackers: opens the run's experiment trackers.
     """
 
     def __init__(
-        self, config: Config, order: RowOrder, run_dir: str, make: Callable[[str, list[ray.ObjectRef], str], Any]
+        self,
+        plan: TrainingPlan,
+        order: RowOrder,
+        run_dir: str,
+        make: Callable[[str, list[ray.ObjectRef], str], Any],
+        trackers: Callable[[], Trackers] | None = None,
     ) -> None:
         log_to_file(Path(run_dir), "pipeline")
         announce("pipeline", "starting")
-        self._config = config
+        self._plan = plan
         self._order = order
         self._sampled = order.scored()
         """The order of the rows that are sampled and scored; None for a method without rollouts."""
-        self._trackers = Trackers(config, Path(run_dir))
+        self._trackers = trackers() if trackers else None
         self._records = RunRecords(run_dir, order, self._trackers)
-        self._validation = Validation(config, Path(run_dir), self._records, order.steps)
+        self._validation = Validation(plan, Path(run_dir), self._records, order.steps)
         self._make = make
         self._table = EncodedRows()
-        rollout = config.rollout
+        rollout = plan.rollout
         self._elastic = ElasticPolicy(rollout.min_actors or rollout.actors, rollout.max_actors or rollout.actors)
         self._stopped: str | None = None
         self._run_dir = Path(run_dir)
@@ -113,16 +119,16 @@ class PipelineActor:
                 self._validation.questions = await refs.validation
             self._table = await refs.rows
             self._rollouts, self._teachers = (
-                ActorGroup(role, self._config, partial(self._make, role, table)) for role in ("rollout", "teacher")
+                ActorGroup(role, self._plan, partial(self._make, role, table)) for role in ("rollout", "teacher")
             )
-            works = step < self._order.steps or self._config.eval.every > 0  # else the model is exported alone
-            if works and self._config.uses_engines:
-                self._rollouts.fill(self._config.rollout.actors)
+            works = step < self._order.steps or self._plan.validation.every > 0  # else the model is exported alone
+            if works and self._plan.uses_engines:
+                self._rollouts.fill(self._plan.rollout.actors)
             self._current_flow = self._new_flow(WeightVersion(0))
-            if self._config.shares_gpus:  # During start-up, vLLM counts other processes' GPU allocations as its own.
+            if self._plan.shares_gpus:  # During start-up, vLLM counts other processes' GPU allocations as its own.
                 await self._rollouts.started()
-            if works and self._config.uses_teachers:
-                self._teachers.fill(self._config.teacher.actors)
+            if works and self._plan.uses_teachers:
+                self._teachers.fill(self._plan.teacher.actors)
 
     # What the learners call.
 
@@ -229,7 +235,7 @@ class PipelineActor:
         self._metrics.rank_does(rank, f"waits for step {step}")
         if self._sampled and self._sampled.batch_of(step):
             await self._wait(arrived, f"the samples of step {step}", step)
-        self._metrics.rank_does(rank, f"{'scores' if self._config.learners_score else 'trains'} step {step}")
+        self._metrics.rank_does(rank, f"{'scores' if self._plan.learners_score else 'trains'} step {step}")
         return None if self._flow.interrupted else self._flow.ledger.shard(step, rank, ranks) or []
 
     def scored(self, step: int, rank: int, infos: list[SampleInfo]) -> None:
@@ -274,7 +280,7 @@ class PipelineActor:
         quarantined = self._flow.ledger.quarantined_of(step)
         record["object_store_peak"] = self._flow.ledger.nbytes
         infos = self._flow.ledger.done(step)
-        if self._config.needs_rollouts:
+        if self._plan.needs_rollouts:
             # All versions have one size, and those that no engine takes up are not packed.
             before = self._flow.published
             record["object_store_peak"] += before.nbytes + before.stored_bytes
@@ -285,7 +291,7 @@ class PipelineActor:
         self._metrics.step_done(line)
         self._gauges.set(line)
         self._tell_failures()
-        if self._config.needs_rollouts and infos:  # Between two steps that sample, all actors may look idle.
+        if self._plan.needs_rollouts and infos:  # Between two steps that sample, all actors may look idle.
             await self._resize()
 
     def known_base(self) -> list[Pair] | None:
@@ -312,7 +318,7 @@ class PipelineActor:
         decision = self._validation.decision(version)
         if decision.stops and rank == 0:
             self.notice(
-                f"training ends after step {version}: {self._config.eval.patience} evaluations without a better one"
+                f"training ends after step {version}: {self._plan.validation.patience} evaluations without a better one"
             )
         return decision
 
@@ -381,8 +387,8 @@ class PipelineActor:
         """Returns the time that the remaining steps take at the pace of the last ones, once that is known."""
         if self._current_flow is None:
             return None
-        config = self._config
-        step = self._metrics.seconds_per_step(config.sync.max_staleness + 1, scores_once=config.uses_given_trajectories)
+        plan = self._plan
+        step = self._metrics.seconds_per_step(plan.sync.max_staleness + 1, scores_once=plan.uses_given_trajectories)
         return None if step is None else step * (self._order.steps - self._flow.published.version)
 
     def status(self) -> dict[str, Any]:
@@ -395,7 +401,7 @@ class PipelineActor:
             **self.progress(),
             "version": self._flow.published.version,
             "actors": [actor.status() for group in (self._rollouts, self._teachers) for actor in group],
-            "learners": self._config.learner.num_workers,
+            "learners": self._plan.learner.num_workers,
             "ranks": [
                 {"name": f"learner-{rank}", "state": what, "seconds": round(self._metrics.now() - since, 1)}
                 for rank, (what, since) in sorted(self._metrics.ranks.items())
@@ -409,7 +415,7 @@ class PipelineActor:
                 "quarantined": len(self._flow.ledger.quarantined),
             },
             "rates": self._metrics.rates(),
-            "advice": self._metrics.overdue(self._config.learner) or self._metrics.advice(self._config),
+            "advice": self._metrics.overdue(self._plan.learner) or self._metrics.advice(self._plan),
         }
 
     async def scale(self, rollouts: int) -> dict[str, Any]:
@@ -426,13 +432,13 @@ class PipelineActor:
         """
         if self._current_flow is None:
             raise RaftError(attach.STARTING_AGAIN)
-        if not self._config.uses_engines:
-            raise RaftError(f"distill.method={self._config.distill.method.value} has no rollout actors to scale")
-        if self._config.takes_turns:
+        if not self._plan.uses_engines:
+            raise RaftError("this training samples and validates nothing, so it has no rollout actors to scale")
+        if self._plan.takes_turns:
             raise RaftError("rollout.sleep_mode=true: engines take turns with the learners, and their number stays")
         if rollouts < 1:
             raise RaftError(f"--rollouts {rollouts}: at least one rollout actor must stay")
-        if self._config.sync.backend is SyncBackend.ipc and rollouts > (most := self._config.max_colocated_rollouts):
+        if self._plan.sync.backend is SyncBackend.ipc and rollouts > (most := self._plan.max_colocated_rollouts):
             raise RaftError(f"--rollouts {rollouts}: with sync.backend=ipc at most {most} fit on the learners' GPUs")
         before = self._rollouts.wanted
         attach.note_scale(self._run_dir, rollouts)
@@ -463,14 +469,14 @@ class PipelineActor:
         self._tell_failures()
 
     def _tell_failures(self) -> None:
-        for text in self._trackers.failures():
+        for text in self._trackers.failures() if self._trackers else ():
             self.notice(text, "tracker")
 
     async def _resize(self) -> None:
         """Adjusts the number of rollout actors by the elastic policy, from the load since the last change."""
         if self._elastic.fixed or any(not actor.ready for actor in self._rollouts):
             return
-        have, overlap = len(self._rollouts), self._config.sync.max_staleness > 0
+        have, overlap = len(self._rollouts), self._plan.sync.max_staleness > 0
         wanted = self._elastic.target(have, self._metrics.loads(self._last_resize_time), overlap=overlap)
         # One that finds no room is waited for; meanwhile others may turn out to be too many.
         if wanted < have or (wanted > have and not self._flow.growth.missing):
@@ -485,4 +491,4 @@ class PipelineActor:
 
     def _new_flow(self, published: WeightVersion) -> Flow:
         order, actors = self._sampled or self._order, (self._rollouts, self._teachers)
-        return Flow(self._config, order, self._table, self._records, self._metrics, *actors, published)
+        return Flow(self._plan, order, self._table, self._records, self._metrics, *actors, published)

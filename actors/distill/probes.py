@@ -16,7 +16,7 @@ import torch
 
 from actors.engine.weights import gathered
 from raft_ray import models
-from raft_ray.config import Config, Dtype, ModelConfig, SyncConfig
+from raft_ray.config import Dtype, ModelConfig, SyncConfig, TrainingPlan
 from raft_ray.distill.student import sharing_error
 from raft_ray.errors import ModelError
 from raft_ray.models.architectures import attention_window
@@ -33,7 +33,7 @@ FIRST_LATER_PROBE = 8
 
 
 def may_share_prompts(
-    engine: Any, config: Config, table: EncodedRows, mean: Callable[[float], float]
+    engine: Any, plan: TrainingPlan, table: EncodedRows, mean: Callable[[float], float]
 ) -> tuple[bool, str | None]:
     """Tests on the longest rows whether an answer and a rollout can share one copy of their prompt in a forward pass.
 
@@ -47,11 +47,11 @@ def may_share_prompts(
     Raises:
         ModelError: if `learner.share_prompt=true` is impossible, or the test left the DeepSpeed engine unusable.
     """
-    wanted = config.learner.share_prompt
+    wanted = plan.learner.share_prompt
     if wanted is False:
         return False, None
-    length = config.rollout.max_new_tokens
-    model, allowed = engine.module.model, SHARING_ERROR[config.model.dtype is not Dtype.float32]
+    length = plan.rollout.max_new_tokens
+    model, allowed = engine.module.model, SHARING_ERROR[plan.model.dtype is not Dtype.float32]
     window = attention_window(model.config.get_text_config()) or math.inf
     # The row with the highest position, and that with the most tokens: some layers go by a token's index.
     rows = {row.row: row for row in (table.nearest(sys.maxsize, length), table.nearest(sys.maxsize))}
@@ -74,13 +74,13 @@ def may_share_prompts(
     )
     if wanted:
         raise ModelError(f"learner.share_prompt=true: {found}; set learner.share_prompt=false")
-    if math.isinf(error) and config.learner.zero_stage == 3:
+    if math.isinf(error) and plan.learner.zero_stage == 3:
         # Its forward pass was left half-way, and ZeRO-3 holds parameters until its end.
         raise ModelError(f"learner.zero_stage=3: {found}; set learner.share_prompt=false")
     return False, f"prompts are not shared: {found}"
 
 
-def probed_versions(config: Config) -> int:
+def probed_versions(plan: TrainingPlan) -> int:
     """Returns after how many weight updates, beyond the first load, vLLM's log-probabilities are verified.
 
     Each such update carries a probe: a text with the learner's log-probabilities, which vLLM must reproduce.
@@ -89,9 +89,9 @@ def probed_versions(config: Config) -> int:
     that sleeps wakes from a new backup for the second version, and from a kept one for the third. In flight, an engine
     has no time for a probe.
     """
-    if config.takes_turns:
+    if plan.takes_turns:
         return 2
-    return int(not config.sync.in_flight)
+    return int(not plan.sync.in_flight)
 
 
 def is_probed_later(config: SyncConfig, version: int) -> bool:
@@ -134,8 +134,8 @@ class DriftMeter:
         pairs: prompt ids and response ids of the original model's answers, at least one.
     """
 
-    def __init__(self, engine: Any, config: Config, pairs: Sequence[Pair]) -> None:
-        self._engine, self._learner, self._pairs = engine, config.learner, pairs
+    def __init__(self, engine: Any, plan: TrainingPlan, pairs: Sequence[Pair]) -> None:
+        self._engine, self._learner, self._pairs = engine, plan.learner, pairs
         self._hidden_nD = self._hidden(pairs).to("cpu")
         with self._head() as head:
             # In float32 `in_float32` is the parameter itself, which training changes.

@@ -34,7 +34,7 @@ def try_references(config: Config, folder: str, rows: RowTable, run_dir: Path) -
     for turns in reference_ways(config.teacher):
         encoded, _ = encode(with_turns(config, turns), folder, sample)
         pairs[turns] = [(row.teacher_prompt, row.answer) for row in encoded.values()]
-    options = role_options(config, "learner" if config.learners_score else "teacher")
+    options = role_options(config.plan, "learner" if config.plan.learners_score else "teacher")
     work = partial(_score_ways, config, teacher_folder(config, folder), pairs, options["num_gpus"] > 0, run_dir)
     who = f"the teacher's trial ({run_dir / 'logs' / 'trial.log'})"
     trial: ReferenceTrial = run_task(work, options, timeout_of(config, "teacher") * len(pairs), who, own_process=True)
@@ -46,7 +46,7 @@ def _score_ways(
 ) -> ReferenceTrial:
     log_to_file(run_dir, "trial")
     use_threads(config.teacher.threads)
-    model = load_teacher(config, folder, on_gpu=on_gpu)
+    model = load_teacher(config.plan, folder, on_gpu=on_gpu)
     rows = len(pairs[min(pairs)])
     return choose_reference(
         list(pairs), lambda turns: follow_rate(model, pairs[turns], config.teacher.planned_tokens), rows

@@ -7,7 +7,6 @@ pipeline decides when it takes up a new one: between two batches, or with `sync.
 from __future__ import annotations
 
 import threading
-from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
@@ -21,8 +20,7 @@ from actors.engine.weight_sync import WeightReceiver
 from actors.runtime.cluster import here, log_to_file
 from actors.runtime.freed_memory import released_if_long
 from raft_ray import models
-from raft_ray.config import Config
-from raft_ray.distill.streams import Stream, table_stream
+from raft_ray.config import TrainingPlan
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo, Trajectory, given_trajectories, with_tokens
 from raft_ray.errors import RaftError
 from raft_ray.models.chat import Chat
@@ -39,35 +37,32 @@ class RolloutActor(WeightReceiver):
     Args:
         folder: the original model. Its weights are replaced through `WeightReceiver` before the first use.
         table: the encoded training rows by index.
-        streams: the streams of these rows; by default the user's table alone.
     """
 
-    def __init__(
-        self, config: Config, folder: str, table: EncodedRows, name: str, run_dir: str, streams: Sequence[Stream] = ()
-    ) -> None:
+    def __init__(self, plan: TrainingPlan, folder: str, table: EncodedRows, name: str, run_dir: str) -> None:
         log_to_file(Path(run_dir), name)
-        self._config, self._folder, self._table = config, folder, table
-        self._limits = {stream.name: stream.max_new_tokens for stream in streams or [table_stream(config)]}
+        self._plan, self._folder, self._table = plan, folder, table
+        self._limits = {stream.name: stream.max_new_tokens for stream in plan.streams}
         """The token limit of each stream's responses, which is 0 if they are not sampled."""
         self._one = threading.Lock()
         """Serialises batches, so that one abandoned by restarted learners ends before the next begins."""
-        context = models.model_context(folder, config.model)
+        context = models.model_context(folder, plan.model)
         frozen = None
-        if config.sends_factors:
+        if plan.sends_factors:
             from actors.engine.factors import FrozenWeights
 
-            frozen = FrozenWeights(config, folder)
+            frozen = FrozenWeights(plan, folder)
         engine = Engine(
             folder,
-            config.model,
-            config.rollout,
+            plan.model,
+            plan.rollout,
             context=context,
-            weight_sync=config.sync.backend,
-            adapter=config.learner.lora if config.swaps_adapters else None,
-            in_flight=config.sync.in_flight,
+            weight_sync=plan.sync.backend,
+            adapter=plan.learner.lora if plan.swaps_adapters else None,
+            in_flight=plan.sync.in_flight,
             mapped=frozen.tensors() if frozen else (),
         )
-        super().__init__(name, engine, config.sync, frozen)
+        super().__init__(name, engine, plan.sync, frozen)
 
     def ready(self) -> str:
         """Waits until the vLLM engine is idle, and returns the actor's host name."""
@@ -77,7 +72,7 @@ class RolloutActor(WeightReceiver):
     @cached_property
     def _chat(self) -> Chat:
         """The model's chat format, loaded lazily because only evaluations need a tokenizer here."""
-        return models.load_chat(self._folder, self._config.model)
+        return models.load_chat(self._folder, self._plan.model)
 
     def answer(self, part: ValidationBatch) -> list[Answer]:
         """Answers a batch of validation questions with greedy decoding, and marks each answer as correct or not.
@@ -111,7 +106,7 @@ class RolloutActor(WeightReceiver):
 
         with self._one, released_if_long():
             self.held()  # refused before vLLM has requests
-            rollout, in_flight = self._config.rollout, self._config.sync.in_flight
+            rollout, in_flight = self._plan.rollout, self._plan.sync.in_flight
             rows = [row_in_epoch(self._table, sample_id.row, sample_id.epoch) for sample_id in batch.sample_ids]
             sampled = {each: row for each, row in zip(batch.sample_ids, rows, strict=True) if self._limits[row.stream]}
             if not (in_flight and sampled):
@@ -121,7 +116,7 @@ class RolloutActor(WeightReceiver):
                 max_new_tokens=[self._limits[row.stream] for row in sampled.values()],
                 temperature=rollout.temperature,
                 top_p=rollout.top_p,
-                seed=batch.seed(self._config.run.seed),
+                seed=batch.seed(self._plan.seed),
                 before_step=note_version if in_flight else None,
             )
         stored = replace(batch, sample_ids=tuple(each for each in batch.sample_ids if each not in sampled))

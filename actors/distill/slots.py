@@ -17,30 +17,30 @@ from actors.distill.actor_group import ActorGroup, ActorState
 from actors.runtime.loops import Loops
 from actors.runtime.ray_internals import available_resources_per_node
 from actors.runtime.room import claimed, slots
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.planning.resources import required_resources, stage2
 
 RETRY = 2
 """Seconds between two looks for free slots."""
 
 
-def free_slots(config: Config, have: int) -> tuple[int, int]:
+def free_slots(plan: TrainingPlan, have: int) -> tuple[int, int]:
     """Counts the rollout actors that fit in the cluster beside the `have` existing ones. Blocks briefly.
 
     Returns:
         The number that can be added, and the number that would also fit now but into resources that other roles or runs
         will need. Both are 0 if Ray does not answer.
     """
-    needs = config.rollout.num_cpus, config.rollout.num_gpus
+    needs = plan.rollout.num_cpus, plan.rollout.num_gpus
     try:
         fit, total = slots(available_resources_per_node().values(), *needs), ray.cluster_resources()
         claims = claimed(by_others=True)
     except ray.exceptions.RayError:
         return 0, 0
-    free, roles = fit, required_resources([stage2(config)])
+    free, roles = fit, required_resources([stage2(plan)])
     for unit, need, whole, claim in zip(("CPU", "GPU"), needs, roles, claims, strict=True):
         if need > 0:
-            others = whole - config.rollout.actors * need + claim
+            others = whole - plan.rollout.actors * need + claim
             free = min(free, math.floor((total.get(unit, 0.0) - others) / need + 1e-9) - have)
     return max(0, free), fit - max(0, free)
 
@@ -53,9 +53,11 @@ class Growth:
         begin: starts a new actor's work loop.
     """
 
-    def __init__(self, config: Config, loops: Loops, rollouts: ActorGroup, begin: Callable[[ActorState], None]) -> None:
-        self._config, self._loops, self._rollouts, self._begin = config, loops, rollouts, begin
-        needs = {"CPU": config.rollout.num_cpus, "GPU": config.rollout.num_gpus}
+    def __init__(
+        self, plan: TrainingPlan, loops: Loops, rollouts: ActorGroup, begin: Callable[[ActorState], None]
+    ) -> None:
+        self._plan, self._loops, self._rollouts, self._begin = plan, loops, rollouts, begin
+        needs = {"CPU": plan.rollout.num_cpus, "GPU": plan.rollout.num_gpus}
         self._each = {unit: need for unit, need in needs.items() if need > 0}
         self._waiting = False
 
@@ -115,7 +117,7 @@ class Growth:
         if not self.missing:
             return 0
         have = len(self._rollouts)
-        free, reserved = await asyncio.to_thread(free_slots, self._config, have)
+        free, reserved = await asyncio.to_thread(free_slots, self._plan, have)
         # During the await, the count or the target may have changed. If the learners have restarted, the new `Growth`
         # starts the actors.
         for _ in range(0 if self._loops.ended else min(have + free, self._rollouts.wanted) - len(self._rollouts)):

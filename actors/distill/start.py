@@ -35,9 +35,10 @@ from actors.runtime.ray_internals import (
 from actors.runtime.remote import ActorLost, StartFailed, across_restarts, first_failure, gist, last_line
 from actors.runtime.room import give_back, placements
 from actors.runtime.watch import SILENCE, Watch
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
+from raft_ray.runs.trackers import Trackers
 from raft_ray.runs.trackers.followed import PATIENCE, PER_STEP
 
 HEALTH_VARIABLE = "RAY_TRAIN_WORKER_HEALTH_CHECK_TIMEOUT_S"
@@ -45,12 +46,15 @@ PLACING = 60
 """Seconds that Ray Train spends on one attempt to schedule the learners."""
 
 
-def start_pipeline(config: Config, run_dir: Path, order: RowOrder, folder: str, teacher: str) -> Any:
+def start_pipeline(
+    plan: TrainingPlan, run_dir: Path, order: RowOrder, folder: str, teacher: str, trackers: Callable[[], Trackers]
+) -> Any:
     """Starts the pipeline actor, named after its run folder, and returns its handle.
 
     Args:
         folder: the original model's folder.
         teacher: the teacher model's folder.
+        trackers: opens the run's experiment trackers, in the actor's process.
 
     Raises:
         RaftError: if another run is training in `run_dir`.
@@ -59,30 +63,29 @@ def start_pipeline(config: Config, run_dir: Path, order: RowOrder, folder: str, 
     # On many clusters the head node offers no CPUs.
     offers = any(each["NodeID"] == node and each["Resources"].get("CPU") for each in ray.nodes())
     actor = ray.remote(PipelineActor).options(
-        **actor_options(num_cpus=int(offers and config.uses_engines), num_gpus=0, threads=1),
+        **actor_options(num_cpus=int(offers and plan.uses_engines), num_gpus=0, threads=1),
         **on_node(node),
         name=attach.actor_name(run_dir),
         namespace=attach.NAMESPACE,
-        max_restarts=config.learner.max_restarts,
+        max_restarts=plan.learner.max_restarts,
     )
-    streams = [part.stream for part in order.parts]
 
     def make(role: str, table: list[ray.ObjectRef], name: str) -> Any:
-        options, rows = role_options(config, role), TableRefs(*table).rows
+        options, rows = role_options(plan, role), TableRefs(*table).rows
         if role == "teacher":
             teachers: Any = ray.remote(TeacherActor).options(**options)
-            return teachers.remote(config, teacher, rows, name, str(run_dir))
-        if config.sync.in_flight:
+            return teachers.remote(plan, teacher, rows, name, str(run_dir))
+        if plan.sync.in_flight:
             options["max_concurrency"] = 2  # weights come in while a rollout batch is being written
         rollouts: Any = ray.remote(RolloutActor).options(**options)
-        return rollouts.remote(config, folder, rows, name, str(run_dir), streams)
+        return rollouts.remote(plan, folder, rows, name, str(run_dir))
 
     # A driver that was killed leaves its actor for a moment; the name is free when Ray has ended it.
     taken = retry(
         retry=retry_if_exception_type(ValueError), wait=wait_fixed(1), stop=stop_after_delay(30), reraise=True
     )
     try:
-        return taken(actor.remote)(config, order, str(run_dir), make)
+        return taken(actor.remote)(plan, order, str(run_dir), make, trackers)
     except ValueError as error:
         raise RaftError(f"run.dir={run_dir}: another run trains there; end it, or choose another --run-dir") from error
 
@@ -142,7 +145,7 @@ class LeaveFailedStart(WorkerGroupCallback):
 def train_workers(task: LearnerTask, watch: Watch) -> None:
     """Run the learners to the end of training. Raises `TrainingFailedError` or `ActorLost` when restarts are used up,
     and `ActorLost` when there is no room or Ray Train's controller dies."""
-    learner = task.config.learner
+    learner = task.plan.learner
     for restarts in range(learner.max_restarts, -1, -1):
         try:
             return _fit(task, watch, restarts)
@@ -174,7 +177,7 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
     Raises:
         StartFailed: if a learner fails during start-up.
     """
-    learner = task.config.learner
+    learner = task.plan.learner
     controllers = []
 
     class Trainer(TorchTrainer):
@@ -196,7 +199,7 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
     # Ray's own annotations name the classes of Train v1; at run time these are v2's, which have more fields.
     v2: Any = ray.train
 
-    options = role_options(task.config, "learner")
+    options = role_options(task.plan, "learner")
     resources = {"CPU": learner.num_cpus} | ({"GPU": learner.num_gpus} if learner.num_gpus else {})
     # The driver owns this folder, since it outlives Ray Train's controller.
     folder = tempfile.TemporaryDirectory(prefix="raft-ray-group-")
@@ -206,7 +209,7 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
         folder=folder.name if is_local() else None,
     )
     # Ray Train would try without end to place learners for which there is no room any more.
-    tries = -1 if task.config.run.wait_for_nodes else math.ceil(learner.timeout / PLACING)
+    tries = -1 if task.plan.waits_for_nodes else math.ceil(learner.timeout / PLACING)
     trainer = Trainer(
         train_loop,
         train_loop_config={"task": task},

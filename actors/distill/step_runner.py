@@ -18,11 +18,11 @@ import torch
 
 from actors.distill.gpu_room import gpu_room
 from actors.distill.ranks import Ranks
-from raft_ray.config import Config, Graphs
+from raft_ray.config import Graphs, TrainingPlan
+from raft_ray.config.streams import Stream
 from raft_ray.distill.balancers import Balancer, EmaBalancer
 from raft_ray.distill.pass_sizes import PassPlan, checkpoint_lowest, micro_batch_tokens, plan_passes, trained_layers
 from raft_ray.distill.step import StepLosses, train_step
-from raft_ray.distill.streams import Stream
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_streams, make_micro_batches
 from raft_ray.distill.trajectory import Sample
 from raft_ray.errors import RaftError
@@ -67,7 +67,6 @@ class StepRunner:
 
     Args:
         folder: the original model's.
-        streams: the training's streams, beginning with the table's.
         share_prompt: answer and response may share one copy of their prompt in a padded micro-batch.
         notify: tells the user about a fallback.
         max_room: the limit of an earlier `OutOfRoom`, in bytes.
@@ -76,20 +75,19 @@ class StepRunner:
     def __init__(
         self,
         engine: Any,
-        config: Config,
+        plan: TrainingPlan,
         folder: str,
-        streams: Sequence[Stream],
         *,
         share_prompt: bool,
         ranks: Ranks,
         notify: Callable[[str], None],
         max_room: float = math.inf,
     ) -> None:
-        self._engine, self._config, self._folder, self._streams = engine, config, folder, streams
+        self._engine, self._plan, self._folder = engine, plan, folder
         self._share_prompt, self._ranks, self._notify, self._max_room = share_prompt, ranks, notify, max_room
         self._student: Student = engine.module
         self._graphs = GraphedTrees(self._student.model, engine.device, notify) if self._may_replay() else None
-        self.plan: PassPlan | None = None
+        self.passes: PassPlan | None = None
         """The plan of the last step on a GPU."""
 
     def step(
@@ -114,7 +112,7 @@ class StepRunner:
             RaftError: if it runs out of memory in the smallest pieces too, or a loss is not finite.
         """
         averages = balancer.state_dict()
-        may_repeat = self._ranks.count == 1 and self._config.learner.zero_stage == 0
+        may_repeat = self._ranks.count == 1 and self._plan.learner.zero_stage == 0
 
         def reduce(sums: list[float]) -> list[float]:
             on_losses()
@@ -141,9 +139,9 @@ class StepRunner:
                 )
                 return Step(losses, batches)
             except torch.OutOfMemoryError as error:
-                if self.plan is None:
+                if self.passes is None:
                     raise
-                self._max_room = SHRINK * min(self._room, self.plan.need)
+                self._max_room = SHRINK * min(self._room, self.passes.need)
                 if not may_repeat:
                     raise OutOfRoom(self._max_room) from error
             finally:
@@ -153,19 +151,19 @@ class StepRunner:
             balancer.load_state_dict(averages)
             self._notify(f"{OutOfRoom(self._max_room)}, and the step is repeated")
         raise RaftError(
-            f"model.path={self._config.model.path}: a step runs out of GPU memory even in the smallest pieces; lower "
+            f"model.path={self._plan.model.path}: a step runs out of GPU memory even in the smallest pieces; lower "
             "model.context, train an adapter with learner.lora.rank=16, or end what else runs on that GPU"
         )
 
     def _may_replay(self) -> bool:
         """Returns whether the passes are on a GPU, draw no random numbers, and read weights that never move."""
-        learner = self._config.learner
-        moves = learner.zero_stage == 3 or bool(learner.offload) or self._config.takes_turns
+        learner = self._plan.learner
+        moves = learner.zero_stage == 3 or bool(learner.offload) or self._plan.takes_turns
         return self._engine.device.type == "cuda" and not (moves or learner.dropout or learner.lora.dropout)
 
     @cached_property
     def _claimed_room(self) -> float:
-        return gpu_room(self._config, self._folder, self._engine.device)
+        return gpu_room(self._plan, self._folder, self._engine.device)
 
     @property
     def _room(self) -> float:
@@ -177,10 +175,10 @@ class StepRunner:
 
         Empty ones are added until all ranks have equally many, so that their collective operations match.
         """
-        learner, costs = self._config.learner, self._student.costs
+        learner, costs = self._plan.learner, self._student.costs
         tokens = learner.planned_tokens if costs is None else micro_batch_tokens(learner, costs, self._room)
         batches = []
-        for stream in self._streams:
+        for stream in self._plan.streams:
             own = [(row, sample) for row, sample in rows if row.stream == stream.name]
             packed = make_micro_batches(
                 [row for row, _ in own],
@@ -200,8 +198,8 @@ class StepRunner:
 
         All ranks decide alike, since under ZeRO-3 each pass through a layer is a collective operation.
         """
-        learner, costs = self._config.learner, self._student.costs
-        waits = self._streams[0].scored and isinstance(balancer, EmaBalancer) and balancer.needs_losses
+        learner, costs = self._plan.learner, self._student.costs
+        waits = self._plan.streams[0].scored and isinstance(balancer, EmaBalancer) and balancer.needs_losses
         waiting = [batch.input_ids.numel() for batch in batches if waits and batch.stream.balanced]
         if costs is None:
             if learner.graphs is not Graphs.auto or len(waiting) < 2 or learner.offload:
@@ -210,11 +208,11 @@ class StepRunner:
         if learner.graphs is Graphs.keep_graph and self._max_room < math.inf:
             learner = replace(learner, graphs=Graphs.auto)  # They may be what has not fitted.
         largest = max(batch.input_ids.numel() for batch in batches)
-        plan = plan_passes(learner, costs, self._room, largest=largest, waiting=waiting)
-        keeps_graphs = not self._ranks.max(int(not plan.keeps_graphs))
-        self.plan = PassPlan(self._ranks.max(plan.checkpointed), keeps_graphs, plan.need)
-        checkpoint_lowest(self._layers, self.plan.checkpointed)
-        if self._graphs and len(batches) == 1 and batches[0].tree and not self.plan.checkpointed:
+        passes = plan_passes(learner, costs, self._room, largest=largest, waiting=waiting)
+        keeps_graphs = not self._ranks.max(int(not passes.keeps_graphs))
+        self.passes = PassPlan(self._ranks.max(passes.checkpointed), keeps_graphs, passes.need)
+        checkpoint_lowest(self._layers, self.passes.checkpointed)
+        if self._graphs and len(batches) == 1 and batches[0].tree and not self.passes.checkpointed:
             # A pair of graphs also keeps the gradients of all trained weights.
             fitting = costs.tokens(GRAPH_SHARE * self._room - self._graphs.gradient_bytes, 0)
             self._student.graphed_hidden = self._graphs.reader(batches[0].tree, max_new_tokens=fitting)
@@ -239,4 +237,4 @@ class StepRunner:
 
         Planning takes seconds, so it is deferred to the first step that has several micro-batches.
         """
-        return plan_graph_room(self._config, self._folder, teacher_folder(self._config, self._folder), this_machine())
+        return plan_graph_room(self._plan, self._folder, teacher_folder(self._plan, self._folder), this_machine())

@@ -12,7 +12,7 @@ from pydantic import ValidationError
 
 from actors.distill.optimizer import make_optimizer
 from raft_ray import models
-from raft_ray.config import Config, Offload
+from raft_ray.config import Offload, TrainingPlan
 from raft_ray.config.library_options import refused_option, with_options
 from raft_ray.distill.pass_sizes import measure_costs
 from raft_ray.distill.student import Student, as_trained, beneath_adapter, training_dtype
@@ -32,7 +32,7 @@ _TRIAL_BYTES = 2**32
 """The GPU memory that the model's checks and trials need beside its weights."""
 
 
-def load_student(config: Config, folder: str, checked: bool = True, *, on_host: bool = False) -> Any:
+def load_student(plan: TrainingPlan, folder: str, checked: bool = True, *, on_host: bool = False) -> Any:
     """Loads the student model for training, with its adapter if it has one, onto the learner's GPU if it fits there.
 
     Args:
@@ -42,22 +42,22 @@ def load_student(config: Config, folder: str, checked: bool = True, *, on_host: 
     Raises:
         ModelError: if the model cannot be loaded or fails a check.
     """
-    learner, dtype, adapter = config.learner, training_dtype(config), models.split(folder)[1]
-    name = beneath_adapter(config.learner, folder)
+    learner, dtype, adapter = plan.learner, training_dtype(plan), models.split(folder)[1]
+    name = beneath_adapter(plan.learner, folder)
     model = models.load_model(
         name,
-        config.model,
+        plan.model,
         dtype,
         dropout=learner.dropout,
         base=learner.lora.base,
         checked=False,
-        frozen_on_cpu=config.keeps_files_mapped,
-        devices=[_gpu()] if not on_host and _loads_onto_gpu(config, folder) else (),
+        frozen_on_cpu=plan.keeps_files_mapped,
+        devices=[_gpu()] if not on_host and _loads_onto_gpu(plan, folder) else (),
     )
     if checked:
-        _check(model, name, config)
-    as_trained(model, config, adapter)
-    if config.keeps_files_mapped and dtype is torch.float32:
+        _check(model, name, plan)
+    as_trained(model, plan, adapter)
+    if plan.keeps_files_mapped and dtype is torch.float32:
         convert_the_rest(model)  # peft gives an adapter the dtype of the weight beneath it.
     return model
 
@@ -66,30 +66,30 @@ def _gpu() -> torch.device:
     return torch.device("cuda", torch.cuda.current_device())
 
 
-def _loads_onto_gpu(config: Config, folder: str) -> bool:
+def _loads_onto_gpu(plan: TrainingPlan, folder: str) -> bool:
     """Returns whether the learner has a GPU with room for the whole model, which under ZeRO-3 it may not have."""
-    if not (config.learner.num_gpus and torch.cuda.is_available()) or config.trains_on_quantised:
+    if not (plan.learner.num_gpus and torch.cuda.is_available()) or plan.trains_on_quantised:
         return False  # A quantised model is loaded there in any case.
-    return config.learner.zero_stage < 3 or model_size(config, folder).weight_bytes + _TRIAL_BYTES <= free_bytes(_gpu())
+    return plan.learner.zero_stage < 3 or model_size(plan, folder).weight_bytes + _TRIAL_BYTES <= free_bytes(_gpu())
 
 
-def _check(model: Any, name: str, config: Config) -> None:
+def _check(model: Any, name: str, plan: TrainingPlan) -> None:
     """Checks the model where it is. A GPU's kernels may add up in another order each time, so the CPU has the last
     word."""
     try:
-        models.check_model(model, name, config.learner.dropout)
+        models.check_model(model, name, plan.learner.dropout)
     except (ModelError, torch.OutOfMemoryError) as error:
-        if (device := model.device).type == "cpu" or config.trains_on_quantised:
+        if (device := model.device).type == "cpu" or plan.trains_on_quantised:
             raise
         logging.warning("the model's checks are repeated on the CPU: %s", error)
-        models.check_model(model.cpu().eval(), name, config.learner.dropout)
+        models.check_model(model.cpu().eval(), name, plan.learner.dropout)
         model.to(device)
 
 
 @timed("fuses the layers and measures their memory")
-def _prepare_for_gpu(student: Student, config: Config, notify: Callable[[str], None]) -> None:
+def _prepare_for_gpu(student: Student, plan: TrainingPlan, notify: Callable[[str], None]) -> None:
     """Fuses the model's layers where that helps, and measures the memory that its passes take."""
-    model, liger = student.model, config.learner.liger
+    model, liger = student.model, plan.learner.liger
     is_on_gpu = model.device.type == "cuda"
     if not is_on_gpu:  # The fused kernels cannot run there, and the costs without them err on the large side.
         student.costs = measure_costs(model)
@@ -114,7 +114,7 @@ def bind_device() -> None:
 
 
 def make_engine(
-    config: Config,
+    plan: TrainingPlan,
     folder: str,
     universal: bool = False,
     checked: bool = True,
@@ -133,15 +133,15 @@ def make_engine(
 
     from actors.distill.master_weights import MasterWeights
 
-    learner = config.learner
+    learner = plan.learner
     on_gpu = learner.num_gpus > 0
     # Otherwise DeepSpeed tests a compiler on all its ops and builds an inference op, for half a minute or more.
     deepspeed.ops.__compatible_ops__ = {}
     deepspeed.init_distributed(dist_backend="nccl" if on_gpu else "gloo", verbose=False)
-    half = training_dtype(config) is torch.bfloat16
+    half = training_dtype(plan) is torch.bfloat16
     # DeepSpeed clips plain float32 too, but tells nobody the norm.
     plain = not half and learner.zero_stage == 0
-    model = load_student(config, folder, checked)
+    model = load_student(plan, folder, checked)
     set_bases(model, bases or {})
     may_read_trees = learner.share_prompt is not False and not (on_gpu and learner.dropout)
     reads_trees = may_read_trees and try_prefix_trees(model, on_gpu=on_gpu)
@@ -179,10 +179,10 @@ def make_engine(
         _check_settings(settings)
     model.train()
     student = Student(
-        model, config.distill.temperature, config.distill.loss, offloads=Offload.activations in learner.offload
+        model, plan.objective.temperature, plan.objective.loss, offloads=Offload.activations in learner.offload
     )
     if on_gpu:
-        _prepare_for_gpu(student, config, notify)
+        _prepare_for_gpu(student, plan, notify)
     student.register_state_dict_post_hook(_without_frozen)
     optimizer = make_optimizer(learner, student.parameters())
     if plain:

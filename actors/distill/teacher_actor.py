@@ -9,7 +9,7 @@ from pathlib import Path
 
 from actors.runtime.cluster import here, log_to_file, starting_threads
 from actors.runtime.freed_memory import released_if_long
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.distill.give_aways import without_give_aways
 from raft_ray.distill.trajectory import Sample, Trajectory
 from raft_ray.models.prompts import EncodedRows
@@ -22,7 +22,7 @@ class TeacherActor:
     `folder` holds the teacher model. `table` holds the tokenised training examples, with the teacher's prompts.
     """
 
-    def __init__(self, config: Config, folder: str, table: EncodedRows, name: str, run_dir: str) -> None:
+    def __init__(self, plan: TrainingPlan, folder: str, table: EncodedRows, name: str, run_dir: str) -> None:
         log_to_file(Path(run_dir), name)
         import torch
 
@@ -31,9 +31,9 @@ class TeacherActor:
         from raft_ray.models.output_identity import output_identity
 
         self.name, self._table = name, table
-        with starting_threads(config.teacher.threads):
-            model = load_teacher(config, folder, on_gpu=config.teacher.num_gpus > 0)
-        self._score = ReusingTeacher(model, config, table, output_identity(model, folder))
+        with starting_threads(plan.teacher.threads):
+            model = load_teacher(plan, folder, on_gpu=plan.teacher.num_gpus > 0)
+        self._score = ReusingTeacher(model, plan, table, output_identity(model, folder))
         torch.set_grad_enabled(False)
 
     def ready(self) -> str:

@@ -15,7 +15,7 @@ import torch
 from torch import Tensor
 
 from actors.engine.weights import gathered
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.distill.student import beneath_adapter, training_dtype
 from raft_ray.models.adapters import (
     adapted_layers,
@@ -65,10 +65,10 @@ class FrozenWeights:
     Create it before a vLLM engine, since vLLM changes some of transformers' classes. Raises `ModelError`.
     """
 
-    def __init__(self, config: Config, folder: str) -> None:
-        self._model = mapped_model(beneath_adapter(config.learner, folder), config.model)
-        self._trained_dtype = training_dtype(config)
-        self._dtype = getattr(torch, config.model.dtype.value)
+    def __init__(self, plan: TrainingPlan, folder: str) -> None:
+        self._model = mapped_model(beneath_adapter(plan.learner, folder), plan.model)
+        self._trained_dtype = training_dtype(plan)
+        self._dtype = getattr(torch, plan.model.dtype.value)
 
     def tensors(self) -> list[Tensor]:
         """Returns the frozen weights, in the precision of their files."""

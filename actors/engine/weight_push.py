@@ -34,7 +34,7 @@ from vllm.utils.network_utils import get_open_port
 from actors.engine.weights import Checksum, full_tensors
 from actors.runtime.daemon_calls import call_in_daemon
 from actors.runtime.remote import Hung, failure, for_bytes, timeout_of, waited
-from raft_ray.config import Config, SyncBackend
+from raft_ray.config import SyncBackend, TrainingPlan
 from raft_ray.models.probe import Probe
 from raft_ray.planning.learner_memory import PACKED_BYTES
 
@@ -51,7 +51,7 @@ class WeightPush(WeightSource):
     once and ends when all have answered, or with a `RaftError` that names the one that failed.
     """
 
-    def __init__(self, config: Config, model: Any, rank: int, hold: Callable[[int], Mapping[str, Any]]) -> None:
+    def __init__(self, plan: TrainingPlan, model: Any, rank: int, hold: Callable[[int], Mapping[str, Any]]) -> None:
         self.members: Mapping[str, Any] = {}
         """Handles of the group's `RolloutActor`s by name; none on other ranks than 0."""
         self.version = 0
@@ -60,10 +60,10 @@ class WeightPush(WeightSource):
         """Holds the sync group's first failure. The thread that sees it sets it, since the sender may be blocked in
         NCCL waiting for the failed member.
         """
-        self._config, self._model, self._rank, self._hold = config, model, rank, hold
-        self._backend = config.sync.backend
-        self._dtype = getattr(torch, config.model.dtype.value)
-        self._timeout = config.sync.timeout
+        self._plan, self._model, self._rank, self._hold = plan, model, rank, hold
+        self._backend = plan.sync.backend
+        self._dtype = getattr(torch, plan.model.dtype.value)
+        self._timeout = plan.sync.timeout
         self._checksum = Checksum()
         self._declared: list[ParamMeta] = []
         self._trainer: Any = None
@@ -97,8 +97,8 @@ class WeightPush(WeightSource):
     def __iter__(self) -> Iterator[tuple[str, torch.Tensor]]:
         """Yields `(name, unsharded tensor)` for the student's current weights, which are sent to the vLLM engines."""
         self._checksum, device = Checksum(), next(self._model.parameters()).device
-        tensors = full_tensors(self._model, self._config.learner.zero_stage, dtype=self._dtype, device=device)
-        return self._checksum.over(tensors) if self._config.sync.checksum and self._rank == 0 else tensors
+        tensors = full_tensors(self._model, self._plan.learner.zero_stage, dtype=self._dtype, device=device)
+        return self._checksum.over(tensors) if self._plan.sync.checksum and self._rank == 0 else tensors
 
     def metadata(self) -> list[ParamMeta]:
         """Returns the name, dtype and full shape of every tensor. The first call iterates over all weights."""
@@ -114,7 +114,7 @@ class WeightPush(WeightSource):
     @property
     def world_size(self) -> int:
         """The size of the NCCL group: the trainer and all engines' workers."""
-        return 1 + self._config.rollout.tensor_parallel * len(self.members)
+        return 1 + self._plan.rollout.tensor_parallel * len(self.members)
 
     def init_weight_transfer_engine(self, init_info: dict[str, Any]) -> None:
         """Makes every rollout actor join the weight-sync group, each at its own rank offset if the back end has
@@ -123,7 +123,7 @@ class WeightPush(WeightSource):
         def join(index: int, actor: Any) -> ray.ObjectRef:
             info = dict(init_info)
             if "rank_offset" in info:
-                info["rank_offset"] += index * self._config.rollout.tensor_parallel
+                info["rank_offset"] += index * self._plan.rollout.tensor_parallel
             return actor.join.remote(info)
 
         self._call("joining the weight-sync group", join)
@@ -169,7 +169,7 @@ class WeightPush(WeightSource):
         self._close()
         self.members, self.failed = members, Future()
         sizes = self.sizes()
-        self._timeout = for_bytes(self._config.sync.timeout, sum(sizes))
+        self._timeout = for_bytes(self._plan.sync.timeout, sum(sizes))
         size = max(min(PACKED_BYTES, sum(sizes)), *sizes)
         both: dict[str, Any] = {"rank": self._rank, "packed": True, "packed_buffer_size_bytes": size}
         if self._backend is SyncBackend.ipc:
@@ -194,7 +194,7 @@ class WeightPush(WeightSource):
 
         entered = call_in_daemon(enter, "weight-sync-group")
         # All actors answer within `sync.timeout`, or the client fails; what is left is the trainer's own part.
-        timeout = timeout_of(self._config, "sync") * 2
+        timeout = timeout_of(self._plan, "sync") * 2
         wait([self.failed, entered], timeout=timeout, return_when=FIRST_COMPLETED)
         for outcome in (self.failed, entered):
             if outcome.done():

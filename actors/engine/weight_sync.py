@@ -29,7 +29,7 @@ import ray
 from actors.engine.vllm_engine import Engine
 from actors.runtime.cluster import here
 from actors.runtime.remote import ActorLost, for_bytes
-from raft_ray.config import Config, SyncBackend, SyncConfig
+from raft_ray.config import SyncBackend, SyncConfig, TrainingPlan
 from raft_ray.errors import RaftError
 from raft_ray.models.probe import Probe
 from raft_ray.planning.learner_memory import PACKED_BYTES
@@ -135,21 +135,21 @@ class Publisher:
             if rank == 0: get(pipeline.publish.remote(weights, record))        # frees slots, lets held actors go on
     """
 
-    def __init__(self, config: Config, model: Any, rank: int, hold: Callable[[int], Mapping[str, Any]]) -> None:
+    def __init__(self, plan: TrainingPlan, model: Any, rank: int, hold: Callable[[int], Mapping[str, Any]]) -> None:
         import torch
 
         from actors.engine.factors import is_sum_of_factors
 
-        self._config, self._model, self._rank = config, model, rank
-        self._sends_factors = config.sends_factors and is_sum_of_factors(model)
-        self._dtype = getattr(torch, config.model.dtype.value)
+        self._plan, self._model, self._rank = plan, model, rank
+        self._sends_factors = plan.sends_factors and is_sum_of_factors(model)
+        self._dtype = getattr(torch, plan.model.dtype.value)
         self._base: WeightVersion | None = None
         self.push = None
-        if config.sync.backend in (SyncBackend.nccl, SyncBackend.ipc):
+        if plan.sync.backend in (SyncBackend.nccl, SyncBackend.ipc):
             # Imports vLLM.
             from actors.engine.weight_push import WeightPush
 
-            self.push = WeightPush(config, model, rank, hold)
+            self.push = WeightPush(plan, model, rank, hold)
 
     def publish(self, version: int) -> WeightVersion:
         """Give the rollout actors the model's weights as `version`. Raises `RaftError` where a push fails."""
@@ -165,20 +165,20 @@ class Publisher:
         """
         if self._sends_factors:
             return self._offer_factors(version)
-        if not self._config.swaps_adapters:
+        if not self._plan.swaps_adapters:
             return self.pack(version, part_bytes=PACKED_BYTES)
         from actors.engine.weights import adapter_tensors
         from raft_ray.models.adapters import peft_names
 
         self._base = self._base or self.pack(0, merge=False, part_bytes=PACKED_BYTES)
-        tensors = peft_names(self._model, dict(adapter_tensors(self._model, self._config.learner.zero_stage)))
+        tensors = peft_names(self._model, dict(adapter_tensors(self._model, self._plan.learner.zero_stage)))
         adapter = ((name, tensor.to(self._dtype)) for name, tensor in tensors.items())
         return replace(pack(version, adapter, self._rank), base=self._base)
 
     def _offer_factors(self, version: int) -> WeightVersion:
         from actors.engine.factors import fixed_factors, trained_factors
 
-        model, stage = self._model, self._config.learner.zero_stage
+        model, stage = self._model, self._plan.learner.zero_stage
         self._base = self._base or pack(0, fixed_factors(model, stage), self._rank, PACKED_BYTES)
         weights = pack(version, trained_factors(model, stage), self._rank, PACKED_BYTES)
         return replace(weights, base=self._base, frozen_bytes=self._model_bytes())
@@ -208,7 +208,7 @@ class Publisher:
     def _tensors(self, *, merge: bool = True) -> Iterator[tuple[str, torch.Tensor]]:
         from actors.engine.weights import full_tensors
 
-        return full_tensors(self._model, self._config.learner.zero_stage, dtype=self._dtype, merge=merge)
+        return full_tensors(self._model, self._plan.learner.zero_stage, dtype=self._dtype, merge=merge)
 
 
 class WeightReceiver:

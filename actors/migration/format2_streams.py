@@ -7,9 +7,9 @@ from omegaconf import OmegaConf
 
 from raft_ray.config import Response, settings
 from raft_ray.config.resume import stored_settings
-from raft_ray.distill.streams import Stream
+from raft_ray.config.streams import Stream
 from raft_ray.runs.records import has_begun
-from raft_ray.synthesis.catalogue import planned_streams, write_streams
+from raft_ray.synthesis.catalogue import write_streams
 
 _ORDER = ("rehearsal", "neighbours", "earlier")
 """The streams that format 2 had beside the removed ones, in the order in which it numbered their rows."""
@@ -24,14 +24,14 @@ def store_streams(training: Path, original: Path) -> None:
     if not has_begun(training):
         return
     config, old = stored_settings(training), OmegaConf.create(settings.read(original))
-    table, *others = planned_streams(config)
+    table, *others = config.plan.streams
     streams = [stream for name in _ORDER for stream in others if stream.name == name]
     if rows := int(OmegaConf.select(old, "distill.reversals", default=0)):
         streams.append(Stream(name="reversals", rows=rows, cross_entropy=rows / table.rows))
     rows = int(OmegaConf.select(old, "distill.practice.rows", default=0))
     # The file is empty if the teacher failed its trial. The rollouts then answered the table's own questions.
     has_failed = (file := training / "practice.jsonl").exists() and not file.stat().st_size
-    if rows and config.shows_reference and not has_failed:
+    if rows and config.plan.shows_reference and not has_failed:
         table = replace(table, response=Response.none)
         practice = Stream(
             name="practice",

@@ -29,7 +29,7 @@ from actors.runtime.cpu_settings import cpu_environment, takes_all_cores
 from actors.runtime.forks import fork_server
 from actors.runtime.ray_internals import ray_constants, ray_worker
 from actors.runtime.room import check_room, take_room
-from raft_ray.config import Config, RunConfig
+from raft_ray.config import Config, RunConfig, TrainingPlan
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.planning.resources import gpus_needed, required_resources, share_cpus, stages
@@ -364,20 +364,20 @@ def sized_by(section: Any, **how: bool) -> dict[str, Any]:
     return actor_options(num_cpus=section.num_cpus, num_gpus=section.num_gpus, threads=section.threads, **how)
 
 
-def role_options(config: Config, role: str) -> dict[str, Any]:
+def role_options(plan: TrainingPlan, role: str) -> dict[str, Any]:
     """Returns Ray actor options for a stage 2 role: `rollout`, `teacher` or `learner`."""
-    return sized_by(getattr(config, role), overlapped=config.sync.max_staleness > 0 and not samples_in_bursts(config))
+    return sized_by(getattr(plan, role), overlapped=plan.sync.max_staleness > 0 and not samples_in_bursts(plan))
 
 
-def samples_in_bursts(config: Config) -> bool:
+def samples_in_bursts(plan: TrainingPlan) -> bool:
     """Returns whether sampling and training alternate, with vLLM generating several steps' responses at once.
 
     An engine and a learner that compute on the same cores or the same GPU gain nothing by overlapping, whereas a larger
     batch samples faster.
     """
-    is_single = config.needs_rollouts and config.rollout.actors == 1 and config.rollout.max_actors is None
-    shares_gpu = is_single and config.shares_gpus and config.learner.num_gpus > 0 and config.max_colocated_rollouts > 0
-    return config.merges_steps and (shares_gpu or takes_all_cores(config)) and ray.is_initialized() and is_local()
+    is_single = plan.needs_rollouts and plan.rollout.actors == 1 and plan.rollout.max_actors is None
+    shares_gpu = is_single and plan.shares_gpus and plan.learner.num_gpus > 0 and plan.max_colocated_rollouts > 0
+    return plan.merges_steps and (shares_gpu or takes_all_cores(plan)) and ray.is_initialized() and is_local()
 
 
 def enter_folder() -> None:

@@ -1,6 +1,6 @@
 """The environment variables with which a process computes quickly on the CPU."""
 
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.system.machine import SPIN_COUNT
 
 
@@ -29,8 +29,8 @@ def cpu_environment(*, overlapped: bool = False, keep_memory: bool = False) -> d
     return variables
 
 
-def takes_all_cores(config: Config) -> bool:
+def takes_all_cores(plan: TrainingPlan) -> bool:
     """Returns whether there is a single rollout actor, and every role computes on all cores of its machine."""
-    roles = config.rollout, config.teacher, config.learner
-    is_single = config.needs_rollouts and config.rollout.actors == 1 and config.rollout.max_actors is None
+    roles = plan.rollout, plan.teacher, plan.learner
+    is_single = plan.needs_rollouts and plan.rollout.actors == 1 and plan.rollout.max_actors is None
     return is_single and not any(role.num_gpus or role.threads for role in roles)

@@ -27,7 +27,7 @@ def models_of(config: Config, scope: Scope) -> Iterator[tuple[str, ModelConfig]]
     config = scope.of(config)
     yield models.source(config.model), config.model
     others = [path for paths in config.compare.models.values() for path in paths if config.eval.enabled]
-    if Scope.TRAIN in scope and config.teacher.path and config.needs_teacher:
+    if Scope.TRAIN in scope and config.teacher.path and config.plan.needs_teacher:
         others.append(config.teacher.path)
     if config.eval.enabled and config.eval.base:
         others.append(config.eval.base)

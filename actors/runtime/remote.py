@@ -24,7 +24,7 @@ from typing import Any
 import ray
 
 from raft_ray import errors
-from raft_ray.config import Config
+from raft_ray.config import Sections
 from raft_ray.errors import RaftError
 
 FETCH = 600.0
@@ -79,7 +79,7 @@ class Timeout(float):
         return Timeout(float(self) * factor, self.key)
 
 
-def timeout_of(config: Config, section: str) -> Timeout:
+def timeout_of(config: Sections, section: str) -> Timeout:
     """Returns the timeout configured in a section, such as `rollout.timeout` for `rollout`."""
     return Timeout(getattr(config, section).timeout, f"{section}.timeout")
 

@@ -23,7 +23,7 @@ from ray.util.placement_group import PlacementGroup, placement_group, placement_
 from tenacity import Retrying, stop_after_delay, wait_fixed
 
 from actors.runtime.ray_internals import available_resources_per_node
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.errors import ConfigError
 from raft_ray.planning.resources import Processes, gpus_needed, required_resources, stage2
 
@@ -117,10 +117,10 @@ def give_back(groups: Iterable[str]) -> None:
         remove_placement_group(PlacementGroup(ray.PlacementGroupID.from_hex(group)))
 
 
-def lacks_nodes(config: Config) -> bool:
+def lacks_nodes(plan: TrainingPlan) -> bool:
     """Returns whether the live nodes have too few CPUs or GPUs for a training's learners, teachers and vLLM engines."""
     with suppress(ConfigError):
-        check_room([stage2(config)])
+        check_room([stage2(plan)])
         return False
     return True
 

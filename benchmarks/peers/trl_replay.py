@@ -29,13 +29,15 @@ from actors.runtime.progress import Bars
 from actors.settle import settle
 from actors.training_rows import encode_rows_and_texts
 from raft_ray import models
-from raft_ray.config import Config, Dtype, Method, settings
+from raft_ray.config import Config, Dtype, settings
 from raft_ray.config.scope import Scope
 from raft_ray.refine.schema import with_refined_answers
 from raft_ray.synthesis.interface import Synthesis
 
 GROUP = 8
 Example = dict[str, Any]
+
+REPLAY_WEIGHT = settings.load("replay").distill.rehearsal.weight
 
 
 def no_writer(name: str) -> NoReturn:
@@ -67,7 +69,7 @@ class ReplayTrainer(SFTTrainer):
 
     def compute_loss(self, model: Any, inputs: dict[str, Any], *arguments: Any, **options: Any) -> torch.Tensor:
         loss = torch.zeros((), device=model.device)
-        for is_held, weight in ((False, 1.0), (True, Method.replay.spec.replay_weight)):
+        for is_held, weight in ((False, 1.0), (True, REPLAY_WEIGHT)):
             examples = sorted((each for each in inputs["step"] if each["held"] is is_held), key=lambda x: len(x["ids"]))
             for first in range(0, len(examples), GROUP):
                 loss = loss + weight / len(examples) * self._summed(model, examples[first : first + GROUP])

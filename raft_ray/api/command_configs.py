@@ -194,7 +194,7 @@ def _check_settled(command: str, file: str | Config, config: Config, scope: Scop
 
 def _skipped_baseline_notice(config: Config) -> str | None:
     """Returns a notice if a baseline is skipped because the run trains a variant of the same method, otherwise None."""
-    method, named = config.distill.method.value, replace(config, distill=settings.as_named(config.distill))
+    method, named = config.distill.method.key, replace(config, distill=settings.as_named(config.distill))
     own, usual = (replace(each.distill, target=each.target) for each in (config, named))
     if method in config.run.baselines and own != usual:
         return (

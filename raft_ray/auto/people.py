@@ -6,7 +6,7 @@ from pathlib import Path
 
 import yaml
 
-from raft_ray.config import Teaches
+from raft_ray.config import Method, Teaches
 from raft_ray.config.choices import Chooser
 from raft_ray.config.resume import stored_settings
 from raft_ray.matching.faq_parts import addresses
@@ -42,7 +42,7 @@ def choose_refusal(chooser: Chooser, profile: InputProfile) -> None:
     has_own_contexts = profile.contexts and not profile.is_documents
     if profile.teaches is not Teaches.knowledge or has_own_contexts or config.model.thinking:
         return
-    if not config.distill.method.spec.teacher_reads_answer:
+    if config.distill.method.key != Method.raft:
         return
     if "distill.rewordings" not in config.run.auto and not config.distill.rewordings:
         return

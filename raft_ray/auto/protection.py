@@ -3,7 +3,7 @@
 import math
 
 from raft_ray import models
-from raft_ray.config import LearnerConfig, RehearsalKind, Teaches
+from raft_ray.config import LearnerConfig, Method, RehearsalKind, Teaches
 from raft_ray.config.choices import Chooser
 from raft_ray.planning.workload import InputProfile
 
@@ -56,9 +56,9 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         _choose_for_damping(chooser, profile, share)
     else:
         chooser.propose({"distill.rehearsal.rows": 4}, "General prompts are rehearsed")
-        if config.distill.method.spec.samples and not (config.uses_distillation or config.model.thinking):
+        if _has_teacher(config.distill.method) and not (config.plan.uses_distillation or config.model.thinking):
             chooser.propose({"distill.rehearsal.kind": RehearsalKind.replay_kl}, "Their answers are written once")
-    if config.needs_teacher:
+    if config.plan.needs_teacher:
         chooser.propose({"distill.rehearsal.max_drift": MAX_DRIFT}, "The steps shrink if rehearsed rows move too far")
     if not config.model.thinking:
         values = {"distill.neighbours.rows": NEIGHBOUR_ROWS, "distill.neighbours.front_load": NEIGHBOUR_FRONT_LOAD}
@@ -96,11 +96,16 @@ def _choose_for_damping(chooser: Chooser, profile: InputProfile, share: float) -
         "distill.rehearsal.weight": round(share, 2),
         "learner.beta2": 0.95,
     }
-    if config.distill.method.spec.samples and not config.model.thinking:  # Stored answers lack the thinking.
+    if _has_teacher(config.distill.method) and not config.model.thinking:  # Stored answers lack the thinking.
         values["distill.rehearsal.kind"] = RehearsalKind.replay_kl
     if config.learner.lora.rank and profile.mlp_outputs:
         values["learner.lora.target_modules"] = list(profile.mlp_outputs)
     chooser.propose(values, "Damped updates need little rehearsal")
+
+
+def _has_teacher(method: Method) -> bool:
+    """Returns whether the method was asked for with a teacher, even if it has since been left without stage 2."""
+    return Method(method.key).spec.samples
 
 
 def _damping_obstacle(config: LearnerConfig, profile: InputProfile) -> str | None:
@@ -117,5 +122,5 @@ def choose_first_base(chooser: Chooser) -> None:
     It follows the placement, since learners that are their own teacher have only the earlier model's weights.
     """
     config = chooser.config
-    if config.run.earlier and config.eval.base and config.uses_teachers:
+    if config.run.earlier and config.eval.base and config.plan.uses_teachers:
         chooser.propose({"teacher.path": config.eval.base}, "The student is held to the first run's base")

@@ -6,7 +6,7 @@ from operator import attrgetter
 
 from raft_ray.auto.measurement import choose_validation_steps
 from raft_ray.auto.people import choose_messages
-from raft_ray.config import Balance, Config, DomainMetric, RehearsalKind, ShowReference, Target, Teaches
+from raft_ray.config import Config, DomainMetric, Method, RehearsalKind, ShowReference, Target, Teaches
 from raft_ray.config.choices import Chooser
 from raft_ray.config.common import SMALL_MODEL
 from raft_ray.config.method import BUILTIN
@@ -195,24 +195,26 @@ def choose_no_sampling(chooser: Chooser, profile: InputProfile) -> None:
     """Proposes to train the rows by their cross-entropy alone, which needs no rollouts.
 
     The KL on the rows stays if each has a context of its own, for a model that thinks, on the refined answers of a
-    domain set from `DISTILLED_PARAMETERS` on, and if the user has set a balance of the two losses or one of
-    `ROLLOUT_KEYS`.
+    domain set from `DISTILLED_PARAMETERS` on, and if the user has set the method, a balance of the two losses
+    or one of `ROLLOUT_KEYS`.
     """
     config = chooser.config
-    is_open = {"distill.balance", "distill.fixed_lambda", "distill.off_policy"} <= set(config.run.auto)
+    is_open = {"distill.method", "distill.balance", "distill.fixed_lambda", "distill.off_policy"} <= set(
+        config.run.auto
+    )
     needs_teacher = (2 * profile.contexts > profile.rows and not profile.is_documents) or config.model.thinking
     is_refined_domain = (profile.is_domain_set or config.refine.solve) and config.target is not Target.gold
     needs_teacher |= is_refined_domain and profile.parameters >= DISTILLED_PARAMETERS
     wants_rollouts = any(attrgetter(key)(config) != attrgetter(key)(Config()) for key in ROLLOUT_KEYS)
-    if profile.rows and config.shows_reference and is_open and not (needs_teacher or wants_rollouts):
-        values = {"distill.balance": Balance.fixed, "distill.fixed_lambda": 0.0}
-        chooser.propose(values, "The rows are trained by their cross-entropy alone, so no step samples")
+    if profile.rows and config.plan.shows_reference and is_open and not (needs_teacher or wants_rollouts):
+        values = {"distill.method": Method.sft_plus if config.target is Target.gold else Method.sdft_plus}
+        chooser.propose(values, "The rows are trained by their cross-entropy alone, without stage 2", matters=True)
 
 
 def choose_context_teacher(chooser: Chooser, profile: InputProfile) -> None:
     """Proposes that the teacher reads the rows' contexts, and for documents that it scores the rows' own answers."""
     config = chooser.config
-    if not config.shows_reference or 2 * profile.contexts <= profile.rows:
+    if not config.plan.shows_reference or 2 * profile.contexts <= profile.rows:
         return
     if config.teacher.reference is ShowReference.auto:
         config.teacher.reference = ShowReference.context
@@ -248,7 +250,7 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
         "distill.rehearsal.max_new_tokens": limit(min(REHEARSED_TOKENS, key=lambda tokens: abs(tokens - usual))),
         "eval.domain_max_new_tokens": limit(1.25 * answer + 32),
     }
-    if config.uses_distillation:
+    if config.plan.uses_distillation:
         # A step waits for its longest response. The cross-entropy covers the whole answer in any case.
         least = 16 if profile.teaches is Teaches.skill else MIN_ROLLOUT_TOKENS
         limits["rollout.max_new_tokens"] = limit(max(usual / 2, least))
@@ -260,10 +262,12 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
         weight = float(min(max(round(TERSE_WEIGHT * TERSE_TOKENS / usual), 1), TERSE_WEIGHT))
         chooser.propose({"distill.rehearsal.weight": weight}, "Rehearsal is weighted to balance answers of this length")
     # The teacher reads the question and the reference once per earlier turn.
-    needed = (config.teacher.reference_turns + 1) * (prompt + answer) + config.longest_rollout
+    needed = (config.teacher.reference_turns + 1) * (prompt + answer) + config.plan.longest_rollout
     if context := max(profile.train.longest_context, profile.test.longest_context):
         needed = max(needed, CONTEXT_FRAME_TOKENS + context + prompt + config.eval.domain_max_new_tokens)
-    longest_general = max(config.eval.ifeval_max_new_tokens, config.eval.general_max_new_tokens, config.longest_rollout)
+    longest_general = max(
+        config.eval.ifeval_max_new_tokens, config.eval.general_max_new_tokens, config.plan.longest_rollout
+    )
     needed = max(
         needed, prompt + highest_limit(config.eval.domain_max_new_tokens), longest_general + OTHER_PROMPT_TOKENS
     )
@@ -289,9 +293,7 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     chats = rows - profile.later_turns
     batch = learner.num_workers * math.ceil(min(batch, rows) * chats / rows / learner.num_workers)
     counted = f"{rows:,} turns in {chats:,} chats" if profile.later_turns else f"{rows:,} rows"
-    replays_each = (
-        config.distill.method.spec.replay_weight and config.distill.rehearsal.rows == learner.global_batch_size
-    )
+    replays_each = config.distill.method.spec.rehearsal and config.distill.rehearsal.rows == learner.global_batch_size
     chooser.propose(
         {"learner.global_batch_size": batch},
         f"There are {counted}{' to train' if is_skill else ''}",
@@ -307,7 +309,7 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
         fewer = f", with fewer epochs than the {usual_epochs} of a small table" if epochs < usual_epochs else ""
         chooser.propose({"learner.epochs": epochs}, f"Knowledge is learned row by row{fewer}")
-        if (learner.epochs > 1 or config.distill.pool.rows) and config.distill.method.spec.teacher_reads_answer:
+        if (learner.epochs > 1 or config.distill.pool.rows) and config.distill.method.key == Method.raft:
             choose_messages(chooser, profile)
     else:
         if config.refine.solve or profile.is_domain_set:

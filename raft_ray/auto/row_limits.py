@@ -38,7 +38,7 @@ def choose_row_limits(chooser: Chooser, scope: Scope, tables: RunTables | None) 
 def _needed_context(config: Config, row: int, teacher_context: int) -> int:
     """Returns a context for all stages of a run whose longest question and answer have `row` tokens together."""
     asked = config.eval
-    written = max(config.longest_rollout, asked.domain_max_new_tokens)
+    written = max(config.plan.longest_rollout, asked.domain_max_new_tokens)
     needs = [
         MIN_CONTEXT * (1 if asked.mmlu is None else 2),
         (config.teacher.reference_turns + 1) * row + CONTEXT_FRAME_TOKENS + teacher_context + written,

@@ -19,7 +19,6 @@ from raft_ray.config import (
     LearnerConfig,
     LoraBase,
     Loss,
-    Method,
     Optimizer,
     Target,
 )
@@ -28,6 +27,7 @@ from raft_ray.config.import_paths import import_function
 from raft_ray.config.keys import assigned, nearest
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING, for_method, make
+from raft_ray.config.streams import METHOD_KEYS
 from raft_ray.errors import ConfigError
 from raft_ray.planning.resources import method_configs, required_resources, stages
 from raft_ray.storage.files import split_uri
@@ -66,7 +66,9 @@ def check(config: Config, scope: Scope = Scope.ALL) -> None:
             _check_functions(made.distill)
         if trains and made.distill.rewordings:
             check_model_judges("distill.reworder", [made.distill.reworder], made.refine)
-        if (trains and made.distill.method.spec.teacher_reads_answer) or (made.refine.enabled and made.refine.gap):
+        if (trains and made.distill.method.spec.table.teacher_reads_answer) or (
+            made.refine.enabled and made.refine.gap
+        ):
             load_teacher_template(made.teacher)
 
 
@@ -160,7 +162,7 @@ def _baseline_errors(config: Config) -> Iterator[str]:
 
     An item is invalid if it names no method, changes a setting that all methods share, or contradicts itself.
     """
-    methods = [method.value for method in Method]
+    methods = METHOD_KEYS
     for name in config.run.baselines:
         if name not in methods:
             yield f"run.baselines: there is no method {name}{nearest(name, methods)} (methods: {', '.join(methods)})"
@@ -170,7 +172,7 @@ def _baseline_errors(config: Config) -> Iterator[str]:
             yield f"{where}: there is no such method{nearest(name, methods)} (methods: {', '.join(methods)})"
         if overrides is None:  # taken back from a preset
             continue
-        if name == config.distill.method.value:
+        if name == config.distill.method.key:
             yield f"{where}: is distill.method, whose keys are set directly; leave it out, or set {where}=null"
         if not isinstance(overrides, dict) or not all(isinstance(values or {}, dict) for values in overrides.values()):
             yield f"{where}: must hold sections, such as {{learner: {{lr: 1e-4}}}}"

@@ -146,7 +146,7 @@ def preflight(
     notes += [*rounded_models(config.model, *ours), *stretched_adapters(methods if trains else [])]
     folder = models.settled(name)
     if trains:
-        models.check_trainable(folder, config.model, engines=any(each.uses_engines for each in methods))
+        models.check_trainable(folder, config.model, engines=any(each.plan.uses_engines for each in methods))
     context = models.model_context(folder, config.model)
     chat = models.load_chat(folder, config.model)
     for each in methods:
@@ -264,7 +264,7 @@ def check_lengths(config: Config, context: int, *, trains: bool = True) -> None:
     asked, evaluates, watched = config.eval, config.eval.enabled, trains and config.eval.every > 0
     generates = {
         "refine.max_new_tokens": SELF in local_models(config.refine),
-        "rollout.max_new_tokens": trains and config.uses_distillation,
+        "rollout.max_new_tokens": trains and config.plan.uses_distillation,
         "distill.rehearsal.max_new_tokens": trains and config.distill.rehearsal.rows > 0,
         "eval.domain_max_new_tokens": watched or (evaluates and config.has_test),
         "eval.ifeval_max_new_tokens": (

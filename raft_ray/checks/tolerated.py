@@ -16,7 +16,7 @@ def doubtful_settings(config: Config) -> Iterator[str]:
             f"learner.zero_stage=0: adds up the gradients of a model with model.dtype={config.model.dtype} in half "
             "precision; a new run is more exact with learner.zero_stage=1"
         )
-    if config.needs_teacher and config.distill.top_k == 1:
+    if config.plan.needs_teacher and config.distill.top_k == 1:
         yield "distill.top_k=1: the KL over one token is always 0, so nothing is distilled; raise it"
     for key in _TEMPERATURES:
         if 0 < (temperature := attrgetter(key)(config)) < LOWEST_TEMPERATURE:

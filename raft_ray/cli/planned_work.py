@@ -70,8 +70,8 @@ def _texts(config: Config, rows: RowTable, steps: int, trained: int) -> dict[str
     """
     refine, distill, rehearsal = config.refine, config.distill, config.distill.rehearsal
     refined = len(rows) if refine.enabled and needs_stage1(config) and rows.fused < len(rows) else 0
-    rollouts = trained if config.uses_distillation else 0
-    rollouts += steps * sum(stream.rows for stream in distill.own_streams(Response.sampled))
+    rollouts = trained if config.plan.uses_distillation else 0
+    rollouts += steps * sum(stream.rows for stream in distill.streams.values() if stream.response is Response.sampled)
     if not config.keeps_answers:
         rollouts += rehearsal.rows * -(-steps // rehearsal.every)
     return {
@@ -81,5 +81,5 @@ def _texts(config: Config, rows: RowTable, steps: int, trained: int) -> dict[str
         "neighbours": distill.neighbours.count * (distill.neighbours.rows > 0),
         "general prompts": rehearsal.count * config.invents_prompts,
         "general answers": rehearsal.count * config.keeps_answers,
-        "rollouts": rollouts * config.needs_rollouts,
+        "rollouts": rollouts * config.plan.needs_rollouts,
     }

@@ -135,7 +135,7 @@ def print_prompts(config: Config, row: int, console: Console, tables: RunTables 
     chosen = prepared.train[row]
     encoded, _ = encode(config, prepared.folder, [chosen])
     print_row(models.load_chat(prepared.folder, config.model), encoded[row], console)
-    if config.shows_reference and config.teacher.reference is ShowReference.auto:
+    if config.plan.shows_reference and config.teacher.reference is ShowReference.auto:
         console.print("A run tries the teacher first, and may use what teacher.reference=turn shows.", highlight=False)
     if not (config.refine.enabled and needs_stage1(config)) or kept_verbatim(chosen.answer, config.refine):
         return

@@ -17,6 +17,7 @@ from raft_ray.checks import SHARED, check
 from raft_ray.compat.notices import warn_once
 from raft_ray.config import CompareConfig, Config, Method, settings
 from raft_ray.config.keys import assigned
+from raft_ray.config.streams import METHOD_KEYS
 from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.evaluate.comparison import BASE, REFERENCE
@@ -31,7 +32,6 @@ DERIVED = {FAPM: "prunes", WISE: "interpolates"}
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _POINT = re.compile(r"[\w .,+=()\[\]-]*")
 
-_METHODS = [method.value for method in Method]
 
 _VARIANTS = (
     "distill.target",
@@ -118,7 +118,7 @@ def plan(config: Config, run_dir: Path) -> list[Training]:
     if not config.eval.enabled:
         raise ConfigError("eval.enabled=false: there is nothing to compare without an evaluation; leave it on")
     for name, folders in wanted.models.items():
-        if name in rows or name in wanted.overrides or name in (*_METHODS, *DERIVED):
+        if name in rows or name in wanted.overrides or name in (*METHOD_KEYS, *DERIVED):
             raise ConfigError(f"compare.models.{name}: is the name of a row that trains; choose another")
         if not folders:
             raise ConfigError(f"compare.models.{name}: is empty; name a folder per seed")
@@ -129,7 +129,7 @@ def plan(config: Config, run_dir: Path) -> list[Training]:
                 why = "the base is a row already" if name == BASE else "it names a folder: letters, digits, . _ - only"
                 raise ConfigError(f"compare.{key}: {name!r} cannot be the name of a row ({why}); choose another")
     for name in left_out(config.compare):
-        if name not in _METHODS and at(wanted.overrides[name], "distill.method") is None:
+        if name not in METHOD_KEYS and at(wanted.overrides[name], "distill.method") is None:
             raise ConfigError(f"compare.overrides.{name}: no such row in compare.methods={rows}")
         _row_config(config, name, {})
     configs = _row_configs(config)
@@ -186,7 +186,7 @@ def main_row(config: Config) -> str:
     This is the config's method, else its first variant, else the first row other than the reference, else the
     reference.
     """
-    method, wanted = config.distill.method.value, config.compare
+    method, wanted = config.distill.method.key, config.compare
     variants = [row for row in wanted.methods if at(wanted.overrides.get(row), "distill.method") == method]
     rows = [*variants, *wanted.methods, *wanted.models]
     return method if method in wanted.methods else next((row for row in rows if row != REFERENCE), REFERENCE)
@@ -314,7 +314,7 @@ def _row_configs(config: Config) -> dict[tuple[str, str], Config | None]:
     configs: dict[tuple[str, str], Config | None] = {}
     idle = set(config.compare.grid)
     for values, row in product(grid_points(config.compare.grid).values(), config.compare.methods):
-        if row in _METHODS and row != main_row(config):  # It remains the named method; see `settings.as_named`.
+        if row in METHOD_KEYS and row != main_row(config):  # It remains the named method; see `settings.as_named`.
             values = {key: value for key, value in values.items() if key not in _VARIANTS}
         made = _row_config(config, row, values)
         others = unused(made) if made else values
@@ -367,13 +367,13 @@ def _method(row: str, overrides: dict[str, Any], where: str) -> str:
     """
     said = overrides.get("distill", {}).pop("method", None)
     # Stored comparisons have rows of this name that add a replay of their own to `sft`.
-    if row in _METHODS and (row, said) != (Method.replay, Method.sft):
+    if row in METHOD_KEYS and (row, said) != (Method.replay, Method.sft):
         if said not in (None, row):
             raise ConfigError(f"{where}.distill.method={said}: give the row another name than that of a method")
         return row
-    if said not in _METHODS:
+    if said not in METHOD_KEYS:
         raise ConfigError(
-            f"compare.methods: {row} is not a method ({', '.join([*_METHODS, *DERIVED])}); "
+            f"compare.methods: {row} is not a method ({', '.join([*METHOD_KEYS, *DERIVED])}); "
             f"say what it trains with {where}.distill.method"
         )
     return str(said)

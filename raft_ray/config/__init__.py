@@ -28,8 +28,9 @@ from raft_ray.config.common import (
     Tracker,
     Turns,
 )
-from raft_ray.config.method import BUILTIN, Balance, DistillConfig, Loss, Method, RehearsalKind, Response, Target
+from raft_ray.config.method import BUILTIN, Balance, DistillConfig, Loss, RehearsalKind
 from raft_ray.config.refine import RefineConfig, RefineGuardsConfig, RefineModelConfig, SimilarityOn
+from raft_ray.config.streams import Method, Response, Target
 from raft_ray.config.training import (
     Graphs,
     LearnerConfig,
@@ -47,6 +48,7 @@ from raft_ray.config.training import (
     TeacherConfig,
     TeacherPlace,
 )
+from raft_ray.config.training_plan import TrainingPlan, plan_training
 
 
 @dataclass
@@ -69,6 +71,11 @@ class Config:
     compare: CompareConfig = field(default_factory=CompareConfig)
 
     @property
+    def plan(self) -> TrainingPlan:
+        """The plan of the training that the config describes now. It does not follow later changes."""
+        return plan_training(self)
+
+    @property
     def target(self) -> Target:
         """The kind of answer that the cross-entropy trains on: `distill.target`, or the method's default for `auto`."""
         if self.distill.target is not Target.auto:
@@ -87,74 +94,12 @@ class Config:
         return self.data.test is not None or self.asks_table
 
     @property
-    def uses_distillation(self) -> bool:
-        """Whether the training rows have a KL loss against a teacher model, and not only cross-entropy."""
-        switched_off = self.distill.balance is Balance.fixed and self.distill.fixed_lambda == 0
-        return self.distill.method.spec.samples and not switched_off
-
-    @property
-    def shows_reference(self) -> bool:
-        """The teacher reads the reference answer before it scores a response."""
-        return self.uses_distillation and self.distill.method.spec.teacher_reads_answer
-
-    @property
-    def needs_teacher(self) -> bool:
-        """Whether a teacher scores responses for a KL loss, in any stream."""
-        scores_rehearsal = self.distill.rehearsal.rows > 0 and not self.uses_replay
-        return self.uses_distillation or scores_rehearsal or self.distill.own_scored_rows > 0
-
-    @property
     def holds_to_first_base(self) -> bool:
         """Whether `teacher.path` is the original model of a run that continues another (`run.earlier`).
 
         That model then writes the rehearsed texts too, so the student regains facts that the earlier run has lost.
         """
-        return self.run.earlier is not None and self.teacher.path is not None and self.needs_teacher
-
-    @property
-    def uses_teachers(self) -> bool:
-        """Whether the run starts separate Ray actors for the teacher model."""
-        return self.needs_teacher and self.teacher.place is TeacherPlace.own
-
-    @property
-    def learners_score(self) -> bool:
-        """Whether the training workers also act as the teacher, by turning their LoRA adapter off."""
-        return self.needs_teacher and self.teacher.place is TeacherPlace.learner
-
-    @property
-    def uses_given_trajectories(self) -> bool:
-        """Whether the teacher scores stored answers instead of sampled responses."""
-        return self.needs_teacher and not self.needs_rollouts
-
-    @property
-    def needs_rollouts(self) -> bool:
-        """Whether rollout actors sample responses for the teacher to score."""
-        distill, rehearsal = self.distill, self.distill.rehearsal
-        if distill.own_streams(Response.sampled):
-            return True
-        if self.uses_distillation:
-            return not distill.off_policy
-        return rehearsal.rows > 0 and rehearsal.kind is RehearsalKind.rollout
-
-    @property
-    def uses_engines(self) -> bool:
-        """Whether training needs inference engines with the latest weights, to sample responses or to validate."""
-        return self.eval.every > 0 or self.needs_rollouts
-
-    @property
-    def takes_turns(self) -> bool:
-        """Whether rollout engines sleep while learners train, and vice versa."""
-        return self.uses_engines and self.rollout.sleep_mode
-
-    @property
-    def merges_steps(self) -> bool:
-        """Whether a single rollout actor may sample the responses for several training steps in one call."""
-        return self.sync.max_staleness > 0 and self.rollout.batch_rows is None and not self.sync.in_flight
-
-    @property
-    def shares_gpus(self) -> bool:
-        """Whether rollout engines share their GPUs with other roles."""
-        return self.uses_engines and 0 < self.rollout.num_gpus < 1
+        return self.run.earlier is not None and self.teacher.path is not None and self.plan.needs_teacher
 
     @property
     def lone_engine(self) -> RolloutConfig:
@@ -172,46 +117,6 @@ class Config:
         """The resources of each engine of the original model in stage 1."""
         has_others = any(name != "self" for name in self.refine.local_models)
         return self.rollout if self.refine.actors > 1 or has_others else self.lone_engine
-
-    @property
-    def places_learners_first(self) -> bool:
-        """Engines and teachers start once the learners have their places. They would otherwise leave no GPU that a
-        learner fits on, or scatter the learners over the nodes."""
-        return self.learner.num_gpus > 0 or self.learner.num_workers > 1
-
-    @property
-    def max_colocated_rollouts(self) -> int:
-        """The number of rollout actors that fit into the GPU shares which the training workers leave free."""
-        return self.learner.num_workers * int(round((1 - self.learner.num_gpus) / (self.rollout.num_gpus or 1), 6))
-
-    @property
-    def swaps_adapters(self) -> bool:
-        """Whether rollout engines keep the base weights and receive only adapter updates."""
-        return self.uses_engines and self.sync.adapter is SyncAdapter.hot
-
-    @property
-    def trains_adapter(self) -> bool:
-        """Whether the original weights stay frozen in the learners, beneath a LoRA adapter or a damped update."""
-        return self.learner.lora.rank > 0 or self.distill.damping.rank > 0
-
-    @property
-    def sends_factors(self) -> bool:
-        """Whether rollout actors read the frozen weights from the model's files, and receive only an adapter's factors
-        to merge into them."""
-        is_pulled = self.sync.fallback.backend is SyncBackend.object_store and not self.swaps_adapters
-        is_sum = self.trains_adapter and not (self.learner.lora.dora or self.trains_on_quantised)
-        return self.uses_engines and is_pulled and is_sum
-
-    @property
-    def keeps_files_mapped(self) -> bool:
-        """Whether the learners compute on a CPU with whole frozen weights, which they map from the model's files."""
-        learner = self.learner
-        return self.trains_adapter and not (learner.num_gpus or learner.zero_stage == 3 or self.trains_on_quantised)
-
-    @property
-    def trains_on_quantised(self) -> bool:
-        """Whether learners train an adapter on a quantised base. The exported model is not quantised."""
-        return self.learner.lora.rank > 0 and self.learner.lora.base is not LoraBase.full
 
     @property
     def invents_prompts(self) -> bool:
@@ -242,13 +147,6 @@ class Config:
         rehearsal = self.distill.rehearsal
         return rehearsal.rows > 0 and rehearsal.kind is RehearsalKind.replay
 
-    def evaluates(self, step: int, steps: int) -> bool:
-        """Returns whether training pauses to evaluate the model after `step` of its `steps` optimizer steps."""
-        return self.eval.every > 0 and (step % self.eval.every == 0 or step == steps)
 
-    @property
-    def longest_rollout(self) -> int:
-        """The largest number of tokens that the student may generate for a prompt of any stream."""
-        rehearsal = self.distill.rehearsal
-        own = (stream.max_new_tokens for stream in self.distill.own_streams(Response.sampled))
-        return max(self.rollout.max_new_tokens, rehearsal.max_new_tokens if rehearsal.rows else 0, *own)
+type Sections = Config | TrainingPlan
+"""Either has the sections `model`, `learner`, `rollout`, `teacher` and `sync`."""

@@ -166,13 +166,13 @@ def _adapters(config: Config) -> Iterator[str]:
             "$learner.lora.base: $learner.zero_stage cannot shard quantised weights; set learner.zero_stage=2, or "
             "$reset"
         )
-    if config.learners_score:
+    if config.plan.learners_score:
         yield from _learners_as_teacher(config)
 
 
 def _learners_as_teacher(config: Config) -> Iterator[str]:
     """Yields a message for each setting that is impossible or pointless with `teacher.place=learner`."""
-    if _is_set(config, "teacher.place") and not config.trains_adapter:
+    if _is_set(config, "teacher.place") and not config.plan.trains_adapter:
         yield (
             "$teacher.place: without an adapter ($learner.lora.rank) training changes the weights that the "
             "teacher needs; set learner.lora.rank=16, or $reset"
@@ -193,7 +193,7 @@ def _learners_as_teacher(config: Config) -> Iterator[str]:
 
 def _answers(config: Config) -> Iterator[str]:
     """Yields conflicts among the distillation, rehearsal and teacher settings."""
-    distill, rehearsal, uses_distillation = config.distill, config.distill.rehearsal, config.uses_distillation
+    distill, rehearsal, uses_distillation = config.distill, config.distill.rehearsal, config.plan.uses_distillation
     rehearses, replays, kind = rehearsal.rows > 0, config.uses_replay, rehearsal.kind
     original = None if config.model.adapter else config.model.path
     if config.holds_to_first_base:
@@ -270,20 +270,25 @@ def _engines(config: Config) -> Iterator[str]:
 
     NCCL refuses two members on one GPU, IPC works on one GPU only.
     """
-    if not config.needs_teacher and not config.eval.every:
+    if not config.plan.needs_teacher and not config.eval.every:
         return
     rollout, distill, lora, backend = config.rollout, config.distill, config.learner.lora, config.sync.backend
+    own_rows = sum(stream.rows for stream in distill.streams.values() if stream.kl)
     rows = {
-        "$learner.global_batch_size": config.learner.global_batch_size if config.uses_distillation else 0,
+        "$learner.global_batch_size": config.learner.global_batch_size if config.plan.uses_distillation else 0,
         "$distill.rehearsal.rows": distill.rehearsal.rows,
         "$distill.neighbours.rows": distill.neighbours.rows,
-        f"the {distill.own_scored_rows} of distill.streams": distill.own_scored_rows,
+        f"the {own_rows} of distill.streams": own_rows,
     }
     of_a_step = " + ".join(key for key, count in rows.items() if count)
     least, most = rollout.min_actors or 0, rollout.max_actors or 0
     gpus = {"learner.num_gpus": config.learner.num_gpus, "rollout.num_gpus": rollout.num_gpus}
-    pushes, staleness, turns = backend is not SyncBackend.object_store, config.sync.max_staleness, config.takes_turns
-    colocated = config.max_colocated_rollouts
+    pushes, staleness, turns = (
+        backend is not SyncBackend.object_store,
+        config.sync.max_staleness,
+        config.plan.takes_turns,
+    )
+    colocated = config.plan.max_colocated_rollouts
     if rollout.tensor_parallel > max(1, rollout.num_gpus):
         yield f"$rollout.tensor_parallel: needs as many GPUs per actor; set rollout.num_gpus={rollout.tensor_parallel}"
     if least > 0 and most == 0:
@@ -292,7 +297,7 @@ def _engines(config: Config) -> Iterator[str]:
         yield "rollout.min_actors is missing: rollout.max_actors is set, and each needs the other"
     if least > 0 and (not least <= rollout.actors <= most):
         yield "$rollout.actors: must lie between $rollout.min_actors and $rollout.max_actors"
-    if config.needs_teacher and (rollout.batch_rows or 0) > sum(rows.values()):
+    if config.plan.needs_teacher and (rollout.batch_rows or 0) > sum(rows.values()):
         yield f"$rollout.batch_rows: a step has no more than {of_a_step} rows; lower it"
     if _is_set(config, "rollout.sleep_mode") and turns and staleness > 0:
         yield "$rollout.sleep_mode: $sync.max_staleness has engines write while learners train; set it to 0, or $reset"
@@ -304,7 +309,7 @@ def _engines(config: Config) -> Iterator[str]:
     if _is_set(config, "rollout.sleep_mode") and turns and most > 0:
         yield "$rollout.sleep_mode: engines cannot come and go ($rollout.max_actors); leave that out, or $reset"
     for key in ("adapter", "in_flight", "backend"):
-        if _is_set(config, f"sync.{key}") and not config.uses_engines:
+        if _is_set(config, f"sync.{key}") and not config.plan.uses_engines:
             yield f"$sync.{key}: no engine takes up weights {_GIVEN}; $reset"
     if _is_set(config, "sync.adapter") and lora.rank == 0:
         yield "$sync.adapter: $learner.lora.rank has no adapter; set learner.lora.rank=16, or $reset"

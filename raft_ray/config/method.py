@@ -13,70 +13,10 @@ from raft_ray.config.kinds import (
     PositiveFloat,
     PositiveInt,
 )
+from raft_ray.config.streams import Method, Response, Target
 
 BUILTIN = "builtin"
 """The value of `distill.rehearsal.prompts` for the shipped prompts."""
-
-
-class Method(StrEnum):
-    """What stage 2 trains (`distill.method`)."""
-
-    sft = "sft"
-    """Cross-entropy on the gold answers: no rollouts, no teacher."""
-    replay = "replay"
-    """InstructReplay (arXiv 2611.32918): `sft`, plus the original model's KL on its stored replies to general prompts.
-    Unless you set them, `distill.temperature` is 1, and `distill.rehearsal` has `kind=replay_kl`, `weight=0.25` and as
-    many `rows` as the batch."""
-    sdft = "sdft"
-    """Cross-entropy on the model's own accepted rewrites (stage 1 without fusion): no rollouts, no teacher."""
-    opd = "opd"
-    """On-policy distillation: as `raft`, but the teacher does not see the answer."""
-    raft = "raft"
-    """Cross-entropy on the fused answers plus answer-conditioned on-policy distillation."""
-
-    @property
-    def spec(self) -> MethodSpec:
-        return METHOD_SPECS[self]
-
-
-class Target(StrEnum):
-    """Which answer the cross-entropy is taken on (`distill.target`)."""
-
-    auto = "auto"
-    """The method's own: `sft` gold, `sdft` rewrite, `opd` and `raft` fused."""
-    gold = "gold"
-    rewrite = "rewrite"
-    fused = "fused"
-
-
-@dataclass(frozen=True)
-class MethodSpec:
-    """Everything in which one method differs from another."""
-
-    label: str
-    """Its name in reports."""
-    target: Target
-    """The answers on which it takes the cross-entropy."""
-    samples: bool = False
-    """The student samples a response to each row, and a teacher scores it."""
-    teacher_reads_answer: bool = False
-    replay_weight: float = 0.0
-    """Above 0, each row is trained beside a stored general reply, on which the KL has this weight."""
-
-    @property
-    def has_plain_teacher(self) -> bool:
-        """Whether the method has a teacher that reads the student's prompt, without being shown the answer."""
-        return self.samples and not self.teacher_reads_answer
-
-
-METHOD_SPECS = {
-    Method.sft: MethodSpec("SFT", Target.gold),
-    Method.replay: MethodSpec("Replay", Target.gold, replay_weight=0.25),
-    Method.sdft: MethodSpec("SDFT", Target.rewrite),
-    Method.opd: MethodSpec("OPD", Target.fused, samples=True),
-    Method.raft: MethodSpec("RAFT", Target.fused, samples=True, teacher_reads_answer=True),
-}
-"""A new method is a member of `Method` and a line here."""
 
 
 class Loss(StrEnum):
@@ -110,17 +50,6 @@ class RehearsalKind(StrEnum):
     rollouts or a teacher. For methods that have none either."""
     replay_kl = "replay_kl"
     """The same answers, off-policy: the KL of the original model's next tokens to the student's on them."""
-
-
-class Response(StrEnum):
-    """The source of the response that the teacher scores for the KL."""
-
-    none = "none"
-    """The example never goes to the teacher."""
-    stored = "stored"
-    """The example's own answer."""
-    sampled = "sampled"
-    """The student samples it anew each time."""
 
 
 @dataclass
@@ -270,12 +199,3 @@ class DistillConfig:
     pool: PoolConfig = field(default_factory=PoolConfig)
     streams: dict[EntryName, StreamConfig] = field(default_factory=dict)
     """[Streams of your own](methods.md#your-own-stream-or-loss), by name."""
-
-    def own_streams(self, *responses: Response) -> list[StreamConfig]:
-        """Returns the entries of `streams` that have one of these kinds of response."""
-        return [stream for stream in self.streams.values() if stream.response in responses]
-
-    @property
-    def own_scored_rows(self) -> int:
-        """The examples of `streams` that the teacher scores in each step."""
-        return sum(stream.rows for stream in self.own_streams(Response.sampled, Response.stored))

@@ -286,7 +286,7 @@ def _affects_model(key: str, config: Config) -> bool:
             return False
         return config.eval.keep is Keep.best or config.eval.patience is not None
     if key == "teacher.place":  # Learners teach with their rounded base, actors with the original one.
-        return config.trains_on_quantised
+        return config.plan.trains_on_quantised
     section, _, name = key.partition(".")
     if key in _CHECKPOINT | _SELECTING or section in ("run", "compare") or _affects_scores(key):
         return key in _CHECKPOINT | _SELECTING

@@ -104,7 +104,7 @@ def load(preset_or_path: str | Config, overrides: list[str] | None = None) -> Co
     """
     made = as_written(preset_or_path, overrides)
     # A preset may compare with the very method that the user trains now.
-    made.run.baselines = [name for name in dict.fromkeys(made.run.baselines) if name != made.distill.method.value]
+    made.run.baselines = [name for name in dict.fromkeys(made.run.baselines) if name != made.distill.method.key]
     if made.run.dir.startswith("~"):  # Shells do not expand `~` after `=`.
         made.run.dir = str(home(made.run.dir))
     if made.model.revision:
@@ -227,9 +227,9 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
         ('gold', False)
     """
     distill = config.distill
-    if Method(method) is not distill.method:
+    if Method(method).key != distill.method.key:
         distill = replace(_without_rehearsal(as_named(distill)), method=Method(method))
-        if config.distill.method.spec.replay_weight:
+        if config.distill.method.spec.rehearsal:
             distill.temperature = DistillConfig.temperature
     baseline = replace(config, run=replace(config.run, baselines=[], overrides={}), distill=distill)
     own = (f"run.overrides.{method}: ", shown(config.run.overrides.get(method) or {}))
@@ -247,7 +247,7 @@ def as_named(distill: DistillConfig) -> DistillConfig:
     These are a custom target or loss, rehearsal, neighbours, damping, rewordings, the pool, the user's own streams, a
     λ of 0 and `off_policy`. A method that replays keeps its rehearsal.
     """
-    rehearsal = distill.rehearsal if distill.method.spec.replay_weight else replace(distill.rehearsal, rows=0)
+    rehearsal = distill.rehearsal if distill.method.spec.rehearsal else replace(distill.rehearsal, rows=0)
     balance = Balance.ema if distill.fixed_lambda == 0 else distill.balance
     distill = _without_rehearsal(replace(distill, balance=balance))
     distill = replace(distill, rehearsal=rehearsal, rewordings=0, pool=replace(distill.pool, rows=0))
@@ -271,8 +271,8 @@ def make(below: Config, layers: list[_Layer]) -> Config:
         ConfigError: for the first invalid value, naming the layer that set it.
     """
     made = _validated(below, layers)
-    if (weight := made.distill.method.spec.replay_weight) and not below.distill.rehearsal.rows:
-        rehearsal = {"kind": "replay_kl", "rows": made.learner.global_batch_size, "weight": weight}
+    if (stream := made.distill.method.spec.rehearsal) and not below.distill.rehearsal.rows:
+        rehearsal = {"kind": "replay_kl", "rows": made.learner.global_batch_size, "weight": stream.kl}
         rehearsal |= {"every": 1, "front_load": 0.0, "max_drift": None}
         rehearsal["count"] = max(made.distill.rehearsal.count, made.learner.global_batch_size)
         own = ("", {"distill": {"temperature": 1.0, "rehearsal": rehearsal}})

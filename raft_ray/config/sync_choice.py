@@ -22,13 +22,13 @@ def fastest_sync(config: Config, *, continues_adapter: bool = False, on_cluster:
 
 
 def _candidates(config: Config, continues_adapter: bool, on_cluster: bool) -> Iterator[SyncConfig]:
-    if not (config.uses_engines and config.rollout.num_gpus):  # On a CPU, a hot adapter slows every token down.
+    if not (config.plan.uses_engines and config.rollout.num_gpus):  # On a CPU, a hot adapter slows every token down.
         return
     sync = config.sync
     if sync.adapter is SyncAdapter.auto and not continues_adapter:
         yield replace(sync.fallback, adapter=SyncAdapter.hot)
     # A push is of all weights.
-    if sync.backend is SyncBackend.auto and config.needs_rollouts and not config.sends_factors:
+    if sync.backend is SyncBackend.auto and config.plan.needs_rollouts and not config.plan.sends_factors:
         if not on_cluster:  # There, Ray may restart an engine where no learner is.
             yield replace(sync.fallback, backend=SyncBackend.ipc)
         yield replace(sync.fallback, backend=SyncBackend.nccl)

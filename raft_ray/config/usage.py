@@ -32,7 +32,7 @@ def unread(config: Config) -> dict[str, str]:
     elsewhere |= {"rollout.vllm", "teacher.tokens", "refine.models", "refine.entailment_model"}
     if config.refine.enabled and config.refine.gap:
         elsewhere |= {"teacher.actors", "teacher.path", "teacher.template", "teacher.on_long_reference"}
-    if config.needs_teacher:  # Teachers score given trajectories that far ahead.
+    if config.plan.needs_teacher:  # Teachers score given trajectories that far ahead.
         elsewhere.add("sync.max_staleness")
     return {key: needs for key, needs in unused(config).items() if key not in elsewhere}
 
@@ -41,7 +41,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
     """Returns `(is enabled, how to enable it, its key prefixes)` for each feature of a run."""
     distill, asked = config.distill, config.eval
     refines = config.refine.enabled and config.target is not Target.gold
-    method_has_kl, uses_kl = distill.method.spec.samples, config.uses_distillation
+    method_has_kl, uses_kl = distill.method.spec.samples, config.plan.uses_distillation
     rehearses, ema = distill.rehearsal.rows > 0, uses_kl and distill.balance is Balance.ema
     writes_prompts = config.writes_questions
     stage1 = "stage 1 (refine.enabled=true), which methods that train on gold answers do not have"
@@ -61,18 +61,18 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         ),
         (refines and config.refine.by_kind, "refine.by_kind=true" if refines else stage1, "refine.fallback_model"),
         (refines and config.refine.solve, "refine.solve=true" if refines else stage1, "refine.solve_ refine.grader"),
-        (config.uses_engines, sampling, "rollout. sync."),
-        (config.needs_rollouts, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
-        (config.needs_rollouts or config.keeps_answers, sampling, "rollout.temperature"),
+        (config.plan.uses_engines, sampling, "rollout. sync."),
+        (config.plan.needs_rollouts, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
+        (config.plan.needs_rollouts or config.keeps_answers, sampling, "rollout.temperature"),
         (uses_kl, of_rows, "rollout.max_new_tokens"),
-        (config.needs_teacher, teacher, "teacher. distill.temperature distill.top_k"),
+        (config.plan.needs_teacher, teacher, "teacher. distill.temperature distill.top_k"),
         (
-            config.shows_reference,
+            config.plan.shows_reference,
             "a teacher that reads the answer (distill.method=raft)",
             "teacher.template teacher.on_long_reference teacher.reference teacher.mask_give_aways",
         ),
         (
-            config.shows_reference and config.teacher.reference in (ShowReference.turn, ShowReference.auto),
+            config.plan.shows_reference and config.teacher.reference in (ShowReference.turn, ShowReference.auto),
             "distill.method=raft with teacher.reference=turn or auto",
             "teacher.reference_turns",
         ),

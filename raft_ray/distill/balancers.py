@@ -2,7 +2,8 @@
 
 import math
 
-from raft_ray.config import Balance, DistillConfig
+from raft_ray.config import Balance
+from raft_ray.config.training_plan import Objective
 
 
 class Balancer:
@@ -80,8 +81,8 @@ class EmaBalancer(Balancer):
         return ratio if self.max_lambda is None else min(ratio, self.max_lambda)
 
 
-def make_balancer(config: DistillConfig) -> Balancer:
+def make_balancer(objective: Objective) -> Balancer:
     """Creates the object that sets the KL loss's weight λ at each step, as `distill.balance` selects."""
-    if config.balance is Balance.ema:
-        return EmaBalancer(config.ema_beta, max_lambda=config.max_lambda, lags=config.ema_lag)
-    return Balancer(config.fixed_lambda)
+    if objective.balance is Balance.ema:
+        return EmaBalancer(objective.ema_beta, max_lambda=objective.max_lambda, lags=objective.ema_lag)
+    return Balancer(objective.fixed_lambda)

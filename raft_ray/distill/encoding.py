@@ -18,13 +18,13 @@ from raft_ray.models.token_cache import TokenCache
 def make_encoder(config: Config, chat: Chat) -> PromptEncoder:
     """The prompt encoder of a run's method: with the teacher template where the teacher reads the answer, and the chat
     template of a teacher that is another model."""
-    other = teacher_folder(config, "") if config.uses_distillation else ""
+    other = teacher_folder(config, "") if config.plan.uses_distillation else ""
     teacher = models.load_chat(other, config.model) if other else None
     return PromptEncoder(
         chat,
         models.model_context(models.source(config.model), config.model),
-        config.rollout.max_new_tokens if config.uses_distillation else 0,
-        load_teacher_template(config.teacher) if config.distill.method.spec.teacher_reads_answer else None,
+        config.rollout.max_new_tokens if config.plan.uses_distillation else 0,
+        load_teacher_template(config.teacher) if config.distill.method.spec.table.teacher_reads_answer else None,
         config.teacher.on_long_reference,
         teacher,
         config.teacher.earlier_turns,
@@ -52,7 +52,7 @@ def encode(
     encoder, target = make_encoder(config, models.load_chat(folder, config.model)), config.target
     encode_row = tokens.around(encoder) if tokens else encoder.row
     encoded, unfit = EncodedRows(), []
-    if config.shows_reference and config.teacher.mask_give_aways:
+    if config.plan.shows_reference and config.teacher.mask_give_aways:
         encoded.give_aways = give_away_tokens(encoder.chat)
     for row in rows:
         answer = target_answer(row, target)
@@ -71,7 +71,7 @@ def encode(
                 unfit.append(BadRow(row.line, row.unit, row.file, said))
         except DataError as error:
             raise DataError(f"data.train={config.data.train}: {row.where}: {error}") from error
-        if config.distill.off_policy and config.shows_reference and row.teacher_context:
+        if config.distill.off_policy and config.plan.shows_reference and row.teacher_context:
             # The teacher scores stored responses in groups, and reads a passage once for all rows of a group.
             found = replace(found, response=tuple(found.answer))
         encoded.extend([found])

@@ -13,9 +13,10 @@ from dataclasses import replace
 
 import numpy as np
 
+from raft_ray.config.streams import DOMAIN
 from raft_ray.distill.trajectory import Sample
 from raft_ray.models.chat import Chat
-from raft_ray.models.prompts import DOMAIN, EncodedRow, EncodedRows, row_in_epoch
+from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
 
 WORDS = (
     *("based", "according", "provided", "given", "told", "mentioned", "stated", "above", "earlier", "previous"),

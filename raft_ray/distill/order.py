@@ -21,7 +21,7 @@ from heapq import heappop, heappush
 
 import numpy as np
 
-from raft_ray.distill.streams import TABLE, Stream
+from raft_ray.config.streams import TABLE, Stream
 
 
 @dataclass

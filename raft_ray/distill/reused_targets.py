@@ -16,7 +16,8 @@ from typing import Any
 
 import numpy as np
 
-from raft_ray.config import Config, DistillConfig
+from raft_ray.config import Response, TrainingPlan
+from raft_ray.config.training_plan import Objective
 from raft_ray.distill.pass_sizes import scoring_tokens
 from raft_ray.distill.teacher import TopK, score, teacher_prompt
 from raft_ray.distill.trajectory import Trajectory
@@ -44,12 +45,12 @@ class ReusingTeacher:
         identity: identifies the teacher's weights and arithmetic in the user's cache.
     """
 
-    def __init__(self, model: Any, config: Config, table: Mapping[int, EncodedRow], identity: Any) -> None:
-        self._model, self._config, self._table, self._identity = model, config, table, identity
-        self._score = partial(score, model, top_k=config.distill.top_k)
+    def __init__(self, model: Any, plan: TrainingPlan, table: Mapping[int, EncodedRow], identity: Any) -> None:
+        self._model, self._plan, self._table, self._identity = model, plan, table, identity
+        self._score = partial(score, model, top_k=plan.objective.top_k)
         self._known: dict[_Key, TopK] = {}
-        self._groups = {(row.row, row.response): group for group in stored_groups(config, table) for row in group}
-        self._free_tokens = _room(config.distill) - sum(len(response) for _, response in self._groups)
+        self._groups = {(row.row, row.response): group for group in stored_groups(plan, table) for row in group}
+        self._free_tokens = _room(plan.objective) - sum(len(response) for _, response in self._groups)
 
     def __call__(self, trajectories: Sequence[Trajectory]) -> list[TopK]:
         """Returns the targets of each trajectory, in order."""
@@ -59,10 +60,10 @@ class ReusingTeacher:
                 self._score_group(self._groups[key])
         found = {place: self._known[key] for place, key in enumerate(keys) if key in self._known}
         missing = {place: each for place, each in enumerate(trajectories) if place not in found}
-        prompts = [teacher_prompt(self._table, each.info.sample_id, self._config) for each in missing.values()]
+        prompts = [teacher_prompt(self._table, each.info.sample_id, self._plan) for each in missing.values()]
         responses, tokens = (
             [each.token_ids for each in missing.values()],
-            scoring_tokens(self._config.teacher, self._model),
+            scoring_tokens(self._plan.teacher, self._model),
         )
         found |= zip(missing, self._score(prompts, responses, tokens=tokens), strict=True)
         for place in missing:
@@ -74,19 +75,19 @@ class ReusingTeacher:
 
     def _key(self, trajectory: Trajectory) -> _Key | None:
         """Returns the key under which a trajectory's targets are kept, or None if they are always computed anew."""
-        config, sample = self._config, trajectory.info.sample_id
+        plan, sample = self._plan, trajectory.info.sample_id
         response = trajectory.token_ids.tolist()
         wording = row_in_epoch(self._table, sample.row, sample.epoch)
         # The targets of a row with a stored response serve all its wordings.
         index = sample.row if self._table[sample.row].response else wording.row
         if (key := (index, tuple(response))) in self._groups:
             return key
-        if not (config.sync.max_staleness and config.shows_reference) or config.teacher.reference_dropout:
+        if not (plan.sync.max_staleness and plan.shows_reference) or plan.teacher.reference_dropout:
             return None
         return (sample.row, tuple(response)) if response == wording.answer[: len(response)] else None
 
     def _score_group(self, rows: list[EncodedRow]) -> None:
-        arrays = group_targets(self._model, self._config, self._identity, rows)
+        arrays = group_targets(self._model, self._plan, self._identity, rows)
         start = 0
         for row, mass in zip(rows, arrays["masses"], strict=True):
             own = slice(start, start + len(row.response))
@@ -94,16 +95,16 @@ class ReusingTeacher:
             start = own.stop
 
 
-def stored_groups(config: Config, table: Mapping[int, EncodedRow]) -> list[list[EncodedRow]]:
+def stored_groups(plan: TrainingPlan, table: Mapping[int, EncodedRow]) -> list[list[EncodedRow]]:
     """Cuts the rows that have a stored response into groups, as far as their targets fit into memory.
 
     A hash of a row's prompt decides whether a group ends with it. Runs on different tables leave different general
     questions out, and still have most groups in common.
     """
-    scores_answers = config.distill.off_policy and not config.shows_reference
+    scores_answers = plan.table.response is Response.stored and not plan.shows_reference
     groups: list[list[EncodedRow]] = []
     by_prompt: dict[tuple[int, ...], list[EncodedRow]] = {}
-    free_tokens, last = _room(config.distill), None
+    free_tokens, last = _room(plan.objective), None
     for row in table.values():
         if scores_answers and row.teacher_prompt and not row.response:
             row = replace(row, response=tuple(row.answer))
@@ -119,22 +120,20 @@ def stored_groups(config: Config, table: Mapping[int, EncodedRow]) -> list[list[
     return groups
 
 
-def group_targets(model: Any, config: Config, identity: Any, rows: Sequence[EncodedRow]) -> dict[str, np.ndarray]:
+def group_targets(model: Any, plan: TrainingPlan, identity: Any, rows: Sequence[EncodedRow]) -> dict[str, np.ndarray]:
     """Returns the concatenated `ids`, `logprobs` and `masses` of a group of stored responses, by way of the cache."""
     prompts = [row.teacher_prompt for row in rows]
     responses = [row.response for row in rows]
-    top_k, tokens = config.distill.top_k, config.teacher.planned_tokens
+    top_k, tokens = plan.objective.top_k, plan.teacher.planned_tokens
 
     def compute() -> dict[str, np.ndarray]:
         scored = score(model, prompts, list(map(np.array, responses)), top_k=top_k, tokens=tokens)
         ids, logprobs, masses = zip(*scored, strict=True)
         return {"ids": np.concatenate(ids), "logprobs": np.concatenate(logprobs), "masses": np.array(masses)}
 
-    return reused_arrays(
-        ["targets", identity, [top_k, tokens, config.learner.share_prompt], prompts, responses], compute
-    )
+    return reused_arrays(["targets", identity, [top_k, tokens, plan.learner.share_prompt], prompts, responses], compute)
 
 
-def _room(distill: DistillConfig) -> int:
+def _room(objective: Objective) -> int:
     """Returns the number of response tokens whose targets a teacher may keep."""
-    return MAX_BYTES // (BYTES_PER_TARGET * distill.top_k)
+    return MAX_BYTES // (BYTES_PER_TARGET * objective.top_k)

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from statistics import fmean, stdev
 from typing import TYPE_CHECKING, Any
 
-from raft_ray.config import EvalConfig
 from raft_ray.config.score_names import TextScore
+from raft_ray.config.training_plan import ValidationPlan
 
 if TYPE_CHECKING:
     from raft_ray.models.output_measures import Drift
@@ -91,7 +91,7 @@ def best_trained(lines: Iterable[ValidationRecord], max_drift: float | None) -> 
     return min(candidates, key=lambda line: line["drift"], default=None)
 
 
-def stops(lines: Sequence[ValidationRecord], asked: EvalConfig) -> bool:
+def stops(lines: Sequence[ValidationRecord], asked: ValidationPlan) -> bool:
     """Whether `eval.patience` evaluations have come after the best one. New facts may take many steps to the first
     right answer, which is waited for as long as the drift stays within `eval.max_drift`."""
     chosen = best_trained(lines, asked.max_drift)
@@ -116,7 +116,7 @@ def reason(chosen: ValidationRecord, max_drift: float | None) -> str:
     return f"the least drift, since no evaluation lies within eval.max_drift={max_drift:g}: {said}"
 
 
-def kept_steps(lines: Iterable[ValidationRecord], asked: EvalConfig, checkpoints: Iterable[int]) -> set[int]:
+def kept_steps(lines: Iterable[ValidationRecord], asked: ValidationPlan, checkpoints: Iterable[int]) -> set[int]:
     """Returns the best step as of each of `checkpoints`. These weights must be kept in case the run resumes there."""
     found = [best([line for line in lines if line["step"] <= step], asked.max_drift) for step in checkpoints]
     return {line["step"] for line in found if line is not None}

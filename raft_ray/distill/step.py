@@ -9,7 +9,7 @@ with λ as a constant. `two_pass` forwards without a graph first and again with 
 same random state, so that dropout hides the same. `keep_graph` keeps all graphs, as is always done with a single
 micro-batch. With `distill.ema_lag`, λ is known from the step before.
 
-The loss is the weighted sum over the streams (`raft_ray.distill.streams`). Either way the gradient is exactly that of
+The loss is the weighted sum over the streams (`raft_ray.config.streams`). Either way the gradient is exactly that of
 the whole batch.
 
 The engine is DeepSpeed's, or anything that has its call, `backward` and `step`.
@@ -25,8 +25,8 @@ import torch
 from torch import Tensor
 
 from raft_ray.config import LearnerConfig, Schedule
+from raft_ray.config.streams import Stream
 from raft_ray.distill.balancers import Balancer, EmaBalancer
-from raft_ray.distill.streams import Stream
 from raft_ray.distill.student import MEASURES, MicroBatch
 from raft_ray.errors import RaftError
 

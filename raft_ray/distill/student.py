@@ -33,11 +33,11 @@ from torch import Tensor, nn
 from torch.autograd.graph import save_on_cpu
 from torch.utils._pytree import tree_map_only
 
-from raft_ray.config import Config, Dtype, LearnerConfig, Loss
+from raft_ray.config import Dtype, LearnerConfig, Loss, Sections, TrainingPlan
+from raft_ray.config.streams import TABLE, Stream
 from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.losses import front_loaded, measured_kl, sft_loss
 from raft_ray.distill.pass_sizes import PassCosts, uncheckpoint_frozen
-from raft_ray.distill.streams import TABLE, Stream
 from raft_ray.distill.teacher import TopK, targets
 from raft_ray.distill.trajectory import Sample
 from raft_ray.models.adapters import adapter_off, add_adapter, load_adapter
@@ -54,7 +54,7 @@ MEASURES = 4
 """The student returns this many numbers for each stream: cross-entropy, KL, drift and mass."""
 
 
-def training_dtype(config: Config) -> torch.dtype:
+def training_dtype(config: Sections) -> torch.dtype:
     """The dtype of the learners' weights: for float16 they train in bfloat16, which needs no loss scaling."""
     return torch.float32 if config.model.dtype is Dtype.float32 else torch.bfloat16
 
@@ -64,7 +64,7 @@ def beneath_adapter(learner: LearnerConfig, folder: str) -> str:
     return split(folder)[0] if learner.lora.rank else folder
 
 
-def as_trained(model: Any, config: Config, adapter: str | None) -> Any:
+def as_trained(model: Any, plan: TrainingPlan, adapter: str | None) -> Any:
     """Prepares `model` for training in place, and returns it.
 
     With LoRA, all but the adapter is frozen. Otherwise only the parts that text never reaches are, such as a vision
@@ -76,18 +76,18 @@ def as_trained(model: Any, config: Config, adapter: str | None) -> Any:
     Raises:
         ModelError: if the adapter does not fit the model.
     """
-    learner = config.learner
-    if config.distill.damping.rank:
-        add_damped_adapter(model, config)
+    learner = plan.learner
+    if plan.objective.damping_rank:
+        add_damped_adapter(model, plan)
     elif not learner.lora.rank:
         read = {id(each) for part in (decoder_of(model), model.get_output_embeddings()) for each in part.parameters()}
         for parameter in model.parameters():
             parameter.requires_grad_(parameter.requires_grad and id(parameter) in read)
     elif adapter is None:
-        add_adapter(model, learner.lora, config.run.seed)
+        add_adapter(model, learner.lora, plan.seed)
     else:
-        load_adapter(model, adapter, allow_pickle=config.model.allow_pickle, lora=learner.lora)
-    if training_dtype(config) is torch.bfloat16 and not learner.num_gpus:
+        load_adapter(model, adapter, allow_pickle=plan.model.allow_pickle, lora=learner.lora)
+    if training_dtype(plan) is torch.bfloat16 and not learner.num_gpus:
         attend_in_float32(model)
     if learner.gradient_checkpointing or (learner.may_checkpoint and model.supports_gradient_checkpointing):
         checkpoint_layers(model)

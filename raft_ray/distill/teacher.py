@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from raft_ray import models
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.order import SampleId
 from raft_ray.models.fused_layers import try_fusing
@@ -30,23 +30,23 @@ TopK = tuple[np.ndarray, np.ndarray, float]
 top-K mass)`."""
 
 
-def load_teacher(config: Config, folder: str, *, on_gpu: bool) -> Any:
+def load_teacher(plan: TrainingPlan, folder: str, *, on_gpu: bool) -> Any:
     """Returns the frozen model in `folder`, ready to score on its device. Raises `ModelError`."""
-    gpus = 1 if config.learners_score else max(1, config.teacher.num_gpus)
-    model = models.load_frozen(folder, config.model, gpus * on_gpu, trees=config.learner.share_prompt is not False)
+    gpus = 1 if plan.learners_score else max(1, plan.teacher.num_gpus)
+    model = models.load_frozen(folder, plan.model, gpus * on_gpu, trees=plan.learner.share_prompt is not False)
     # Stored responses are scored once, which takes less time than compiling the kernels.
-    if on_gpu and gpus == 1 and config.needs_rollouts and config.learner.liger is not False:
+    if on_gpu and gpus == 1 and plan.needs_rollouts and plan.learner.liger is not False:
         try_fusing(model, model.device, logging.warning)
     return model
 
 
-def teacher_prompt(table: Mapping[int, EncodedRow], sample: SampleId, config: Config) -> list[int]:
+def teacher_prompt(table: Mapping[int, EncodedRow], sample: SampleId, plan: TrainingPlan) -> list[int]:
     """What the teacher reads before a sample's response: the prompt with the reference answer (Eq. 7) or, with
     probability `teacher.reference_dropout`, the student's own. The run's seed, the epoch and the row alone decide."""
     row = row_in_epoch(table, sample.row, sample.epoch)
     # A stream of its own: the order of rows is seeded by the same numbers.
-    random = np.random.default_rng(np.random.SeedSequence([config.run.seed, sample.epoch], spawn_key=[sample.row]))
-    return row.prompt if random.random() < config.teacher.reference_dropout else row.teacher_prompt
+    random = np.random.default_rng(np.random.SeedSequence([plan.seed, sample.epoch], spawn_key=[sample.row]))
+    return row.prompt if random.random() < plan.teacher.reference_dropout else row.teacher_prompt
 
 
 def forward_passes(pairs: Sequence[Pair], tokens: int, depth: int = 0) -> Iterator[list[int]]:

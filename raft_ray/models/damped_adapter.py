@@ -16,7 +16,7 @@ from safetensors import SafetensorError
 from safetensors.numpy import load_file
 from torch import Tensor, nn
 
-from raft_ray.config import Config, LoraConfig
+from raft_ray.config import LoraConfig, TrainingPlan
 from raft_ray.errors import ModelError, RaftError, first_line
 from raft_ray.models.adapters import adapted_layers, add_adapter, mlp_output_layers
 
@@ -60,24 +60,24 @@ class DampedInput(nn.Module):
         return nn.functional.linear(inputs.to(matrix.dtype), matrix)
 
 
-def add_damped_adapter(model: Any, config: Config) -> None:
+def add_damped_adapter(model: Any, plan: TrainingPlan) -> None:
     """Adds a LoRA adapter whose A matrices are confined to fixed input directions, and freezes the rest of `model`.
 
     The directions (one basis per layer) are zero until `set_bases` fills them in. Raises `ModelError`.
     """
-    rank, lora = config.distill.damping.rank, config.learner.lora
+    rank, lora = plan.objective.damping_rank, plan.learner.lora
     if not lora.rank:
         if not (layers := mlp_output_layers(model)):
             raise ModelError(
                 f"distill.damping.rank={rank}: {type(model).__name__} has no dense MLPs to train; set it to 0"
             )
         lora = LoraConfig(rank=rank, alpha=rank, target_modules=layers[int(FROZEN_SHARE * len(layers)) :])
-    add_adapter(model, lora, config.run.seed, for_peft=config.learner.lora.rank > 0)
-    generator = torch.Generator().manual_seed(config.run.seed)
+    add_adapter(model, lora, plan.seed, for_peft=plan.learner.lora.rank > 0)
+    generator = torch.Generator().manual_seed(plan.seed)
     for layer in adapted_layers(model).values():
         ((name, plain),) = layer.lora_A.items()
         mixing = None
-        if config.learner.lora.rank:
+        if plan.learner.lora.rank:
             mixing = (torch.randn(lora.rank, rank, generator=generator, device="cpu") / rank**0.5).to(plain.weight)
         layer.lora_A[name] = DampedInput(plain.weight.new_zeros(rank, plain.in_features), mixing)
 

@@ -376,7 +376,7 @@ def check_adapter(name: str, config: Config) -> str | None:
             adapter whose training continues.
     """
     adapter, lora = locations.split(name)[1], config.learner.lora
-    if config.trains_on_quantised:
+    if config.plan.trains_on_quantised:
         from raft_ray.models.quantised import check_quantisable
 
         check_quantisable(empty_model(name, config.model), lora.base)
@@ -390,22 +390,22 @@ def check_adapter(name: str, config: Config) -> str | None:
                 "learner.zero_stage=2, or learner.lora.rank=0",
             ),
             (
-                settings.use_dora and config.trains_on_quantised,
+                settings.use_dora and config.plan.trains_on_quantised,
                 f"use_dora=true takes norms of its base, which learner.lora.base={lora.base} rounds; set "
                 "learner.lora.base=full",
             ),
             (
-                config.learners_score,
+                config.plan.learners_score,
                 "it belongs to the original model, which learners do not have apart from what they train "
                 "(teacher.place=learner); set teacher.place=own",
             ),
             (config.distill.damping.rank > 0, "only a new adapter can be damped; set distill.damping.rank=0"),
-            (config.swaps_adapters, "engines swap new adapters alone (sync.adapter=hot); set sync.adapter=merged"),
+            (config.plan.swaps_adapters, "engines swap new adapters alone (sync.adapter=hot); set sync.adapter=merged"),
         ):
             if unfit:
                 raise ModelError(f"model.adapter={adapter}: {message}")
         return f"the adapter {adapter} trains on: {adapters.lora_fields(settings)}"
-    if config.swaps_adapters:
+    if config.plan.swaps_adapters:
         swapped_layers(name, config.model, lora, on_gpu=config.rollout.num_gpus > 0)
     elif lora.rank:
         adapters.target_modules(empty_model(name, config.model), lora.target_modules)

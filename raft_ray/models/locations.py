@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from raft_ray.config import Config, ModelConfig
+from raft_ray.config import ModelConfig, Sections
 from raft_ray.errors import ModelError
 from raft_ray.models.adapter_folder import adapter_folder, base_name, is_adapter
 from raft_ray.models.builtin import BUILT_IN, builtin_folder
@@ -246,7 +246,7 @@ def is_here(name: str) -> bool:
     return False
 
 
-def teacher_folder(config: Config, folder: str) -> str:
+def teacher_folder(config: Sections, folder: str) -> str:
     """Returns the teacher's folder or hub name: `teacher.path` if it is set, or else the original model's `folder`."""
     path = config.teacher.path
     return settled(given(path, config.model)) if path else folder

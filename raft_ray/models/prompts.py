@@ -20,6 +20,7 @@ from typing import Any
 import numpy as np
 
 from raft_ray.config import OnLongReference, TeacherConfig
+from raft_ray.config.streams import DOMAIN
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.chats.tools import RESULT, has_tools, last_question, split_calls, without_call_ids
 from raft_ray.errors import DataError
@@ -27,9 +28,6 @@ from raft_ray.maths.sequences import common_prefix_length
 from raft_ray.models.chat import Chat
 from raft_ray.models.templates import asking, load_prompt, with_context
 from raft_ray.models.thinking import without_thinking
-
-DOMAIN = "domain"
-"""The name of the stream of the user's table."""
 
 
 @dataclass(frozen=True)
@@ -47,7 +45,7 @@ class EncodedRow:
     response: tuple[int, ...] = ()
     """The stored response, which the teacher scores."""
     stream: str = DOMAIN
-    """The name of the example's stream (`raft_ray.distill.streams`)."""
+    """The name of the example's stream (`raft_ray.config.streams`)."""
 
 
 class EncodedRows(Mapping[int, EncodedRow]):

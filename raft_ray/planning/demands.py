@@ -77,21 +77,21 @@ def estimated_plan(config: Config, folder: str, machine: Machine) -> Plan:
     """Returns the memory plan of a training on GPUs, with activations that are estimated by formula."""
     teacher = teacher_folder(config, folder)
     size = model_size(config, folder)
-    length = memory.row_tokens(config, size.context)
+    length = memory.row_tokens(config.plan, size.context)
     fuses = machine.has_bfloat16 or config.model.dtype is Dtype.float32
     # The batch size may be chosen later, so a micro-batch counts as full.
-    tokens = max(memory.microbatch_tokens(config, length), config.learner.planned_tokens)
+    tokens = max(memory.microbatch_tokens(config.plan, length), config.learner.planned_tokens)
     learner = working_memory.learner_workspace(config, size, tokens, length, fuses_attention=fuses)
     config = memory.with_planned_sync(config, folder, teacher, machine)
     activations = Activations(
-        learner=learner + memory.learner_holdings(config, folder).beside,
+        learner=learner + memory.learner_holdings(config.plan, folder).beside,
         teacher=working_memory.teacher_workspace(
             model_size(config, teacher), max(config.teacher.planned_tokens, length)
         ),
         # New weights arrive in parts, outside vLLM's share. An engine that wakes takes them before its KV cache.
-        engine=0 if config.takes_turns else size.incoming_bytes,
+        engine=0 if config.plan.takes_turns else size.incoming_bytes,
     )
-    return memory.assemble_plan(config, folder, teacher, machine, activations)
+    return memory.assemble_plan(config.plan, folder, teacher, machine, activations)
 
 
 def training_demands(config: Config, folder: str, machine: Machine) -> Iterator[Demand]:
@@ -103,17 +103,17 @@ def training_demands(config: Config, folder: str, machine: Machine) -> Iterator[
     yield Demand("the training", "main memory", host.sum(), usable)
     if config.distill.damping.rank:
         yield Demand("the damping", "main memory", MAX_BYTES, usable)
-    yield from preparation_demands(config, folder, machine, config.teacher.num_gpus if config.uses_teachers else 1)
+    yield from preparation_demands(config, folder, machine, config.teacher.num_gpus if config.plan.uses_teachers else 1)
 
 
 def preparation_demands(config: Config, folder: str, machine: Machine, gpus: float) -> Iterator[Demand]:
     """Yields the demands of the teacher's passes and of the damping, which spread a whole model over `gpus` GPUs."""
-    if config.needs_teacher:
+    if config.plan.needs_teacher:
         size = model_size(config, teacher_folder(config, folder))
         workspace = working_memory.teacher_workspace(size, _scored_tokens(config))
         yield _on_gpus("the teacher", size.weight_bytes, workspace, machine, gpus)
     if config.distill.damping.rank:
-        width = student_size(config, folder).damped_width
+        width = student_size(config.plan, folder).damped_width
         workspace = working_memory.damping_workspace(width, config.distill.damping.rank)
         yield _on_gpus("the damping", model_size(config, folder).weight_bytes, workspace, machine, gpus)
 

@@ -73,7 +73,7 @@ def fastest_zero_stage(learners: int, offload: Collection[Offload]) -> int:
 
 def staleness(config: Config) -> LayoutKeys:
     """Returns the staleness for a run with rollouts. Engines that take turns with the learners cannot have any."""
-    return {"sync.max_staleness": GPU_STALENESS} if config.needs_rollouts and not config.takes_turns else {}
+    return {"sync.max_staleness": GPU_STALENESS} if config.plan.needs_rollouts and not config.plan.takes_turns else {}
 
 
 def inference_layout(engine_gpus: int, teacher_gpus: int) -> LayoutKeys:
@@ -96,10 +96,10 @@ def _other_roles(
     """Yields the ways to put engines and teachers on the `gpus` GPUs that the learners leave."""
     whole = _whole_gpus(engine_gpus, teacher_gpus)
     most_teachers = 0
-    if config.needs_teacher and place is TeacherPlace.own:
+    if config.plan.needs_teacher and place is TeacherPlace.own:
         # Sampling is slower than scoring, so there is one teacher for three engines.
         most_teachers = min(MAX_TEACHERS, max(1, gpus // (3 * engine_gpus + teacher_gpus)))
-    if not config.uses_engines:
+    if not config.plan.uses_engines:
         yield whole
         return
     for engines in range(min(MAX_ENGINES, (gpus - most_teachers * teacher_gpus) // engine_gpus), 0, -1):

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 import torch
 
 from raft_ray import models
-from raft_ray.config import Config
+from raft_ray.config import TrainingPlan
 from raft_ray.distill.student import training_dtype
 from raft_ray.models.head import Head
-from raft_ray.planning.memory import make_plan
+from raft_ray.planning.memory import traced_plan
 from raft_ray.system.machine import Machine
 
 SAFE_SHARE = 0.5
@@ -32,14 +32,14 @@ class GraphRoom:
         return sum(self.per_batch + count * self.per_token for count in sorted(tokens)[:-1]) <= self.spare
 
 
-def plan_graph_room(config: Config, folder: str, teacher: str, machine: Machine) -> GraphRoom:
+def plan_graph_room(training: TrainingPlan, folder: str, teacher: str, machine: Machine) -> GraphRoom:
     """Estimates the memory that a learner on `machine` can spare to keep several micro-batches' autograd graphs.
 
     The spare memory is 0 if the model's activations cannot be estimated.
     """
     with torch.random.fork_rng(devices=[]):  # Building an adapter draws random numbers.
-        plan = make_plan(config, folder, teacher, machine)
-        head = Head.of(models.empty_model(folder, config.model, training_dtype(config)))
+        plan = traced_plan(training, folder, teacher, machine)
+        head = Head.of(models.empty_model(folder, training.model, training_dtype(training)))
     spare = [
         SAFE_SHARE * (device.capacity - device.sum()) / ranks
         for device in plan.devices
@@ -49,4 +49,4 @@ def plan_graph_room(config: Config, folder: str, teacher: str, machine: Machine)
     if not spare or plan.bytes_per_token is None:
         return GraphRoom(spare=0, per_token=1, per_batch=0)
     # Each of the two losses holds its gradient of the head until the backward pass.
-    return GraphRoom(min(spare), plan.bytes_per_token, 0 if config.learner.lora.rank else 2 * head.weight.nbytes)
+    return GraphRoom(min(spare), plan.bytes_per_token, 0 if training.learner.lora.rank else 2 * head.weight.nbytes)

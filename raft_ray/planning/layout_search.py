@@ -82,7 +82,7 @@ def gpu_dtypes(config: Config, folder: str, machine: Machine) -> list[Dtype]:
     if machine.has_bfloat16:
         return [Dtype.bfloat16]
     is_unstable = model_size(config, folder).model_type.startswith(UNSTABLE_IN_FLOAT16)
-    return [Dtype.float32] if is_unstable or config.learners_score else [Dtype.float32, Dtype.float16]
+    return [Dtype.float32] if is_unstable or config.plan.learners_score else [Dtype.float32, Dtype.float16]
 
 
 @dataclass(frozen=True)
@@ -201,7 +201,7 @@ class LayoutSearch:
             for contexts in (demands.MIN_CONTEXTS, AMPLE_CONTEXTS)
         )
         usual = RolloutConfig.gpu_memory_utilization
-        is_beside_learner = config.learner.num_gpus < 1 and config.shares_gpus and not config.takes_turns
+        is_beside_learner = config.learner.num_gpus < 1 and config.plan.shares_gpus and not config.plan.takes_turns
         share = min(max(wanted, AMPLE_ENGINE_BYTES / size), usual) if is_beside_learner else usual
         for training in self._trainings(config) if trains else ():
             share = min(share, demands.engine_room(training, self.folder, self.machine) / size)

@@ -28,7 +28,19 @@ from typing import Any
 import torch
 
 from raft_ray import models
-from raft_ray.config import Balance, Config, Dtype, Graphs, Offload, Optimizer, RolloutConfig, SyncAdapter, SyncBackend
+from raft_ray.config import (
+    Balance,
+    Config,
+    Dtype,
+    Graphs,
+    Offload,
+    Optimizer,
+    RolloutConfig,
+    Sections,
+    SyncAdapter,
+    SyncBackend,
+    TrainingPlan,
+)
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.order import Phase
@@ -149,36 +161,41 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
     Raises:
         ModelError: if a model cannot be built.
     """
-    config = with_planned_sync(config, folder, teacher, machine)
-    if not passes:
-        return assemble_plan(config, folder, teacher, machine, Activations())
-    model = other = student(config, folder)
+    training = with_planned_sync(config, folder, teacher, machine).plan
+    if passes:
+        return traced_plan(training, folder, teacher, machine)
+    return assemble_plan(training, folder, teacher, machine, Activations())
+
+
+def traced_plan(training: TrainingPlan, folder: str, teacher: str, machine: Machine) -> Plan:
+    """Returns the memory plan of a training, with the activations of its passes on the meta device."""
+    model = other = student(training, folder)
     if teacher != folder or adapted_layers(model):
-        other = models.empty_model(teacher, config.model)
+        other = models.empty_model(teacher, training.model)
         settle_meta_attention(other)
-    length = longest_row(config, model)
-    held = learner_holdings(config, folder)
-    tokens = {"learner": microbatch_tokens(config, length), "teacher": max(config.teacher.planned_tokens, length)}
-    lines = {"learner": _peaks(lambda n: _training(config, model, n, length, held)[0], length, tokens["learner"])}
-    if config.needs_teacher:
-        scores = partial(scoring_bytes, other, length=length, top_k=config.distill.top_k)
+    length = longest_row(training, model)
+    held = learner_holdings(training, folder)
+    tokens = {"learner": microbatch_tokens(training, length), "teacher": max(training.teacher.planned_tokens, length)}
+    lines = {"learner": _peaks(lambda n: _training(training, model, n, length, held)[0], length, tokens["learner"])}
+    if training.needs_teacher:
+        scores = partial(scoring_bytes, other, length=length, top_k=training.objective.top_k)
         lines["teacher"] = _peaks(scores, length, tokens["teacher"])
     offloaded = 0
-    if lines["learner"] and Offload.activations in config.learner.offload:
-        offloaded = _training(config, model, tokens["learner"], length, held)[1]
+    if lines["learner"] and Offload.activations in training.learner.offload:
+        offloaded = _training(training, model, tokens["learner"], length, held)[1]
     traced = {role: _interpolate(line, tokens[role]) if line else None for role, line in lines.items()}
-    total = student_size(config, folder).parameters
-    second = max(0, stored_weight_bytes(config, total) - total * training_dtype(config).itemsize)
+    total = student_size(training, folder).parameters
+    second = max(0, stored_weight_bytes(training, total) - total * training_dtype(training).itemsize)
     activations = Activations(traced["learner"], traced.get("teacher", 0), offloaded=offloaded, object_store=second)
-    plan = assemble_plan(config, folder, teacher, machine, activations)
+    plan = assemble_plan(training, folder, teacher, machine, activations)
     if peaks := lines.get("learner"):
         (few, small), (many, large) = peaks[-2:]
         plan = replace(plan, bytes_per_token=(large - small) / (many - few))
     for role, key in (("learner", "learner.max_tokens_per_microbatch"), ("teacher", "teacher.tokens")):
         line = lines.get(role)
-        if line is None or (role == "learner" and _keeps_graphs(config)):
+        if line is None or (role == "learner" and _keeps_graphs(training)):
             continue  # Its passes are not known, or whole steps are kept, whatever the micro-batches.
-        most = _max_tokens(plan.devices, "learner rank" if role == "learner" or config.learners_score else role, line)
+        most = _max_tokens(plan.devices, "learner rank" if role == "learner" or training.learners_score else role, line)
         if most is not None:
             plan.most[key] = most
     return plan
@@ -194,10 +211,10 @@ def with_fitting_adapter(config: Config, folder: str, teacher: str, machine: Mac
 
     A sleeping engine keeps a copy of its weights there under a hot adapter. Merged weights come anew at each step.
     """
-    if config.takes_turns and config.sync.adapter is SyncAdapter.auto:
+    if config.plan.takes_turns and config.sync.adapter is SyncAdapter.auto:
         fastest = _with_fastest_sync(config, folder, machine)
-        host = assemble_plan(fastest, folder, teacher, machine, Activations()).devices[-1]
-        if fastest.swaps_adapters and host.sum() > USABLE_HOST_SHARE * machine.memory:
+        host = assemble_plan(fastest.plan, folder, teacher, machine, Activations()).devices[-1]
+        if fastest.plan.swaps_adapters and host.sum() > USABLE_HOST_SHARE * machine.memory:
             return replace(config, sync=replace(config.sync, adapter=SyncAdapter.merged))
     return config
 
@@ -207,29 +224,31 @@ def _with_fastest_sync(config: Config, folder: str, machine: Machine) -> Config:
     return replace(config, sync=fastest_sync(config, continues_adapter=has_adapter, on_cluster=bool(machine.nodes)))
 
 
-def assemble_plan(config: Config, folder: str, teacher: str, machine: Machine, activations: Activations) -> Plan:
-    """Returns the memory plan of a training with the given activations. `config.sync` must hold no `auto`."""
-    size = student_size(config, folder)
-    served = model_size(config, folder)
-    held = learner_holdings(config, folder)
-    training = activations.learner
-    if config.learners_score and training and activations.teacher:
-        training = max(training, activations.teacher)
+def assemble_plan(
+    training: TrainingPlan, folder: str, teacher: str, machine: Machine, activations: Activations
+) -> Plan:
+    """Returns the memory plan of a training with the given activations. `training.sync` must hold no `auto`."""
+    size = student_size(training, folder)
+    served = model_size(training, folder)
+    held = learner_holdings(training, folder)
+    passes = activations.learner
+    if training.learners_score and passes and activations.teacher:
+        passes = max(passes, activations.teacher)
     needs = {
-        "learner": _learner(config, held, training),
+        "learner": _learner(training, held, passes),
         "teacher": Need(
             "teacher",
-            _teacher_weights(config, teacher),
-            process=_process(config.teacher.num_gpus),
+            _teacher_weights(training, teacher),
+            process=_process(training.teacher.num_gpus),
             activations=activations.teacher,
         ),
-        "rollout": replace(_lone_engine(config, folder), activations=activations.engine),
+        "rollout": replace(_lone_engine(training, folder), activations=activations.engine),
     }
-    files = _share_mapped_weights(config, folder, teacher, needs)
+    files = _share_mapped_weights(training, folder, teacher, needs)
     parked = backup = 0
-    if config.takes_turns:
+    if training.takes_turns:
         parked = round(held.weights * size.pinning_factor) + held.gradients + held.optimizer
-        if config.swaps_adapters:
+        if training.swaps_adapters:
             backup = served.pinned_bytes if machine.pins_memory else served.weight_bytes
     on_host = {
         "learner": Need(
@@ -242,68 +261,70 @@ def assemble_plan(config: Config, folder: str, teacher: str, machine: Machine, a
         "teacher": Need("teacher", process=_PROCESS),
         "rollout": Need("rollout engine", process=_PROCESS + backup),
     }
-    devices = _devices(config, needs, on_host, machine)
+    devices = _devices(training, needs, on_host, machine)
     if files:
         devices[-1].needs.append(Need(MODEL_FILES, files))
-    if config.uses_engines:
-        sent = 2 * size.trained if config.sends_factors else size.parameters
-        version = sent * training_dtype(config).itemsize + size.basis_bytes * config.sends_factors
+    if training.uses_engines:
+        sent = 2 * size.trained if training.sends_factors else size.parameters
+        version = sent * training_dtype(training).itemsize + size.basis_bytes * training.sends_factors
         devices[-1].needs.append(Need("object store", version, buffers=activations.object_store))
     return Plan(size.parameters, size.trained, devices, original=served.parameters)
 
 
-def _share_mapped_weights(config: Config, folder: str, teacher: str, needs: dict[str, Need]) -> int:
+def _share_mapped_weights(training: TrainingPlan, folder: str, teacher: str, needs: dict[str, Need]) -> int:
     """Takes the weights that roles on a CPU map from files out of their `needs`, and returns the bytes of the files."""
     mapping = {}
-    if config.keeps_files_mapped and config.learner.num_workers == 1:  # Rank 0 overwrites the weights of the others.
-        mapping["learner"] = folder, training_dtype(config)
-    if config.uses_teachers and not config.teacher.num_gpus:
-        mapping["teacher"] = teacher, getattr(torch, config.model.dtype.value)
+    if (
+        training.keeps_files_mapped and training.learner.num_workers == 1
+    ):  # Rank 0 overwrites the weights of the others.
+        mapping["learner"] = folder, training_dtype(training)
+    if training.uses_teachers and not training.teacher.num_gpus:
+        mapping["teacher"] = teacher, getattr(torch, training.model.dtype.value)
     files: dict[str, int] = {}
     for role, (name, dtype) in mapping.items():
-        size = model_size(config, name)
+        size = model_size(training, name)
         if size.stored_as and (mapped := size.mapped_parameters(dtype)):
             needs[role] = replace(needs[role], weights=needs[role].weights - mapped * dtype.itemsize)
             files[name] = mapped * size.stored_as.itemsize
-    size, dtype = model_size(config, folder), getattr(torch, config.model.dtype.value)
-    is_local = not config.rollout.num_gpus and config.rollout.tensor_parallel == 1
-    if config.sends_factors and is_local and size.stored_as and size.half_storable and size.mapped_parameters(dtype):
+    size, dtype = model_size(training, folder), getattr(torch, training.model.dtype.value)
+    is_local = not training.rollout.num_gpus and training.rollout.tensor_parallel == 1
+    if training.sends_factors and is_local and size.stored_as and size.half_storable and size.mapped_parameters(dtype):
         # An engine maps the linear layers of a large model, except those that the adapter changes.
-        mapped = max(0, size.half_storable - student_size(config, folder).adapted)
+        mapped = max(0, size.half_storable - student_size(training, folder).adapted)
         needs["rollout"] = replace(needs["rollout"], weights=needs["rollout"].weights - mapped * dtype.itemsize)
         files[folder] = max(files.get(folder, 0), size.half_storable * size.stored_as.itemsize)
     return sum(files.values())
 
 
-def learner_holdings(config: Config, folder: str) -> LearnerBytes:
-    """Returns a learner rank's memory without activations. `config.sync` must hold no `auto`."""
-    size = student_size(config, folder)
-    half = training_dtype(config) is torch.bfloat16
-    held = learner_bytes(config.learner, size.parameters, size.trained, largest=size.largest_trained, half=half)
-    saved = size.saved_bytes[config.learner.lora.base] if config.trains_on_quantised else 0
+def learner_holdings(training: TrainingPlan, folder: str) -> LearnerBytes:
+    """Returns a learner rank's memory without activations. `training.sync` must hold no `auto`."""
+    size = student_size(training, folder)
+    half = training_dtype(training) is torch.bfloat16
+    held = learner_bytes(training.learner, size.parameters, size.trained, largest=size.largest_trained, half=half)
+    saved = size.saved_bytes[training.learner.lora.base] if training.trains_on_quantised else 0
     # With evaluations the original's head stays in host memory.
-    head = 4 * size.output_head if config.eval.every else 0
-    heads = head * ((config.learner.num_gpus > 0) + half)
+    head = 4 * size.output_head if training.validation.every else 0
+    heads = head * ((training.learner.num_gpus > 0) + half)
     return replace(
         held,
         weights=held.weights + size.basis_bytes - saved,
         host_weights=held.host_weights + head,
-        reduction=max(held.reduction, heads, _push_buffer_bytes(config, folder)),
+        reduction=max(held.reduction, heads, _push_buffer_bytes(training, folder)),
     )
 
 
-def stored_weight_bytes(config: Config, parameters: int) -> int:
+def stored_weight_bytes(training: TrainingPlan, parameters: int) -> int:
     """Returns the bytes of weights that Ray's object store holds at once during a training.
 
     Engines pull one version while the learners put the next. If later versions are pushed, or are adapters, the store
     holds the first version alone. `auto` counts as two versions, since it may fall back to the object store.
     An adapter's factors are small beside the room that the store has for samples and the export.
     """
-    if not config.uses_engines or config.sends_factors:
+    if not training.uses_engines or training.sends_factors:
         return 0
-    is_pushed = config.needs_rollouts and config.sync.backend in (SyncBackend.nccl, SyncBackend.ipc)
-    versions = 1 if is_pushed or config.swaps_adapters else 2
-    return versions * parameters * training_dtype(config).itemsize
+    is_pushed = training.needs_rollouts and training.sync.backend in (SyncBackend.nccl, SyncBackend.ipc)
+    versions = 1 if is_pushed or training.swaps_adapters else 2
+    return versions * parameters * training_dtype(training).itemsize
 
 
 def object_store_bytes(config: Config, folder: str, counts: KnownCounts | None = None) -> int:
@@ -313,13 +334,13 @@ def object_store_bytes(config: Config, folder: str, counts: KnownCounts | None =
     """
     known = counts.get(config) if counts else None
     parameters = known.original if known else model_size(config, folder).parameters
-    return stored_weight_bytes(config, parameters) + 2 * PACKED_BYTES
+    return stored_weight_bytes(config.plan, parameters) + 2 * PACKED_BYTES
 
 
 def checkpoint_bytes(config: Config, folder: str, counts: KnownCounts | None = None) -> int:
     """Returns about how large a checkpoint is: the trained weights, their float32 masters, and two moments."""
     known = counts.get(config) if counts else None
-    trained = known.trained if known else student_size(config, folder).trained
+    trained = known.trained if known else student_size(config.plan, folder).trained
     return int(trained * (training_dtype(config).itemsize + 12))
 
 
@@ -373,7 +394,7 @@ def check_memory(
 def check_engine_memory(config: Config, folder: str, machine: Machine) -> None:
     """Raises `ConfigError` if the model's vLLM engine does not fit in a command that trains nothing."""
     alone = replace(config, rollout=config.lone_engine)
-    need = _lone_engine(alone, folder)
+    need = _lone_engine(alone.plan, folder)
     if alone.rollout.num_gpus:
         if machine.gpus:
             _check_cache(alone, _with_gpu_cache(alone.rollout, need, machine.gpus[0]), "GPU 0", machine.gpus[0])
@@ -391,7 +412,7 @@ def check_engine_memory(config: Config, folder: str, machine: Machine) -> None:
 def _check_other_stages(config: Config, folder: str, machine: Machine) -> None:
     """Raises `ConfigError` if a process that runs before or after the training cannot hold the model on its GPUs."""
     generates = config.eval.enabled or config.keeps_answers or "self" in config.refine.roles
-    if generates and not config.uses_engines and config.rollout.num_gpus:
+    if generates and not config.plan.uses_engines and config.rollout.num_gpus:
         check_engine_memory(config, folder, machine)
     scores = config.eval.enabled or (config.refine.enabled and config.refine.gap)
     if scores and config.teacher.num_gpus and (whole := _teacher_weights(config, folder)) > max(machine.gpus):
@@ -400,7 +421,7 @@ def _check_other_stages(config: Config, folder: str, machine: Machine) -> None:
             f"{_gib(max(machine.gpus))}; set teacher.num_gpus=0, or refine.gap=false eval.enabled=false, or spread "
             "it over more GPUs with a higher teacher.num_gpus"
         )
-    damps_on_learner = config.distill.damping.rank and not config.uses_teachers and config.learner.num_gpus
+    damps_on_learner = config.distill.damping.rank and not config.plan.uses_teachers and config.learner.num_gpus
     if damps_on_learner and (whole := model_size(config, folder).weight_bytes) > max(machine.gpus):
         raise ConfigError(
             f"model.path={config.model.path}: the damping holds its {_gib(whole)} GiB on one GPU, which has "
@@ -408,64 +429,62 @@ def _check_other_stages(config: Config, folder: str, machine: Machine) -> None:
         )
 
 
-def longest_row(config: Config, model: Any) -> int:
+def longest_row(training: TrainingPlan, model: Any) -> int:
     """Tokens of the longest sequence that a micro-batch can have."""
-    return row_tokens(config, longest_sequence(model.config.get_text_config()))
+    return row_tokens(training, longest_sequence(model.config.get_text_config()))
 
 
-def row_tokens(config: Config, model_context: int | None) -> int:
+def row_tokens(training: TrainingPlan, model_context: int | None) -> int:
     """Returns the tokens of the longest training sequence, for a model that reads up to `model_context` tokens."""
-    data = config.data
-    context = config.model.context or model_context or data.max_prompt
-    written = config.longest_rollout if config.needs_teacher else 0
-    return int(min(context, data.max_prompt + data.max_answer + written))
+    written = training.longest_rollout if training.needs_teacher else 0
+    longest = training.longest_row + written
+    return int(min(training.model.context or model_context or longest, longest))
 
 
-def microbatch_tokens(config: Config, length: int) -> int:
+def microbatch_tokens(training: TrainingPlan, length: int) -> int:
     """Returns the most tokens whose activations a learner rank holds at once, for sequences of `length` tokens."""
-    learner, distill = config.learner, config.distill
+    learner, others = training.learner, training.streams[1:]
     limit = max(learner.planned_tokens, length)
     # The scored rows of all streams are shared out together, so one rank may get more than its share of the table's.
-    scored = learner.global_batch_size + distill.rehearsal.rows + distill.neighbours.rows + distill.own_scored_rows
+    scored = learner.global_batch_size + sum(stream.rows for stream in others if stream.scored)
     table = min(learner.global_batch_size, -(-scored // learner.num_workers)) * length
-    held = table if _keeps_graphs(config) else min(table, limit)
+    held = table if _keeps_graphs(training) else min(table, limit)
     # Further streams may fill a micro-batch of their own, or the table's prefix tree.
-    has_others = distill.rehearsal.rows or distill.rewordings or distill.streams or config.run.earlier
-    return max(held, limit) if has_others else held
+    return max(held, limit) if others else held
 
 
-def _keeps_graphs(config: Config) -> bool:
+def _keeps_graphs(training: TrainingPlan) -> bool:
     """Returns whether learners always keep the autograd graphs of all micro-batches of a step in memory.
 
     They need them only if the KL weight λ depends on that step's losses.
     """
-    balanced = config.uses_distillation and config.distill.balance is Balance.ema
-    return balanced and config.learner.graphs is Graphs.keep_graph
+    balanced = training.uses_distillation and training.objective.balance is Balance.ema
+    return balanced and training.learner.graphs is Graphs.keep_graph
 
 
-def _push_buffer_bytes(config: Config, folder: str) -> int:
+def _push_buffer_bytes(training: TrainingPlan, folder: str) -> int:
     """Returns the bytes of the buffers through which a learner sends weights to the vLLM engines.
 
     NCCL uses two buffers, CUDA IPC one, and the object store none.
     """
-    if not config.needs_rollouts:  # What evaluates comes by the object store.
+    if not training.needs_rollouts:  # What evaluates comes by the object store.
         return 0
-    parts = {SyncBackend.nccl: 2, SyncBackend.ipc: 1}.get(config.sync.backend, 0)
-    size = student_size(config, folder)
-    width = training_dtype(config).itemsize
+    parts = {SyncBackend.nccl: 2, SyncBackend.ipc: 1}.get(training.sync.backend, 0)
+    size = student_size(training, folder)
+    width = training_dtype(training).itemsize
     return min(parts * max(PACKED_BYTES, width * size.largest_tensor), width * size.parameters)  # No tensor is cut.
 
 
-def _training(config: Config, model: Any, tokens: int, length: int, held: LearnerBytes) -> tuple[int, int]:
+def _training(training: TrainingPlan, model: Any, tokens: int, length: int, held: LearnerBytes) -> tuple[int, int]:
     """Returns a micro-batch's peak bytes on the device, and the bytes offloaded to host memory.
 
     The peak includes DeepSpeed's buffers, but not the gradients that remain afterwards. With `learner.liger`, the real
     use is lower.
     """
-    host = HostTensors() if config.learner.num_gpus and Offload.activations in config.learner.offload else None
-    shared = config.uses_distillation and config.learner.share_prompt is not False
-    top_k = config.distill.top_k if config.needs_teacher else None
-    chunk = chunk_positions(Head.of(model), on_gpu=config.learner.num_gpus > 0)
+    host = HostTensors() if training.learner.num_gpus and Offload.activations in training.learner.offload else None
+    shared = training.uses_distillation and training.learner.share_prompt is not False
+    top_k = training.objective.top_k if training.needs_teacher else None
+    chunk = chunk_positions(Head.of(model), on_gpu=training.learner.num_gpus > 0)
     found = training_bytes(
         model, tokens, length=length, top_k=top_k, shared=shared, keeps=held.left > 0, host=host, chunk_size=chunk
     )
@@ -494,17 +513,17 @@ def _interpolate(points: list[tuple[int, int]], x: float) -> int:
     return int(y0 + (y1 - y0) * (x - x0) / max(1, x1 - x0))
 
 
-def _learner(config: Config, held: LearnerBytes, activations: int | None) -> Need:
-    on_gpu = config.learner.num_gpus > 0
+def _learner(training: TrainingPlan, held: LearnerBytes, activations: int | None) -> Need:
+    on_gpu = training.learner.num_gpus > 0
     return Need(
         "learner rank",
         weights=held.weights + (0 if on_gpu else held.host_weights),
         gradients=held.gradients,
         optimizer=held.optimizer + (0 if on_gpu else held.host_optimizer),
-        process=_process(config.learner.num_gpus),
+        process=_process(training.learner.num_gpus),
         buffers=held.reduction,
         activations=activations,
-        awake=Phase.training if on_gpu and config.takes_turns else None,
+        awake=Phase.training if on_gpu and training.takes_turns else None,
     )
 
 
@@ -512,14 +531,14 @@ def _process(gpus: float) -> int:
     return CUDA_CONTEXT_BYTES if gpus else _PROCESS
 
 
-def _lone_engine(config: Config, folder: str) -> Need:
-    rollout = config.rollout
-    weights = model_size(config, folder).weight_bytes // rollout.tensor_parallel
+def _lone_engine(training: TrainingPlan, folder: str) -> Need:
+    rollout = training.rollout
+    weights = model_size(training, folder).weight_bytes // rollout.tensor_parallel
     if not rollout.num_gpus:
         cache = round(rollout.kv_cache_gib * GIB)
         return Need("rollout engine", weights, kv_cache=cache, process=_PROCESS)
     return Need(
-        "rollout engine", weights, process=CUDA_CONTEXT_BYTES, awake=Phase.sampling if config.takes_turns else None
+        "rollout engine", weights, process=CUDA_CONTEXT_BYTES, awake=Phase.sampling if training.takes_turns else None
     )
 
 
@@ -528,22 +547,24 @@ def _with_gpu_cache(config: RolloutConfig, engine: Need, gpu_bytes: int) -> Need
     return replace(engine, kv_cache=max(0, round(config.gpu_memory_utilization * gpu_bytes) - engine.weights))
 
 
-def _teacher_weights(config: Config, folder: str) -> int:
+def _teacher_weights(config: Sections, folder: str) -> int:
     """Returns the bytes of weights on each of a teacher's devices."""
     return model_size(config, folder).weight_bytes // max(1, int(config.teacher.num_gpus))
 
 
-def _devices(config: Config, needs: dict[str, Need], on_host: dict[str, Need], machine: Machine) -> list[Device]:
+def _devices(
+    training: TrainingPlan, needs: dict[str, Need], on_host: dict[str, Need], machine: Machine
+) -> list[Device]:
     """Assigns each process to host memory, or to the first GPU with room for its share.
 
     Args:
         on_host: the host memory that a process of each role needs if it computes on a GPU.
     """
-    asked = [("learner", config.learner.num_workers, config.learner.num_gpus)]
-    if config.uses_engines:
-        asked.append(("rollout", config.rollout.actors, config.rollout.num_gpus))
-    if config.uses_teachers:
-        asked.append(("teacher", config.teacher.actors, config.teacher.num_gpus))
+    asked = [("learner", training.learner.num_workers, training.learner.num_gpus)]
+    if training.uses_engines:
+        asked.append(("rollout", training.rollout.actors, training.rollout.num_gpus))
+    if training.uses_teachers:
+        asked.append(("teacher", training.teacher.actors, training.teacher.num_gpus))
     memory, gpus, free = list[Need](), defaultdict[int, list[Need]](list), list[float]()
     sizes = dict(enumerate(machine.gpus))
     for role, count, share in asked:
@@ -555,7 +576,7 @@ def _devices(config: Config, needs: dict[str, Need], on_host: dict[str, Need], m
             for at in take_gpus(free, share):
                 size = sizes.get(at, sizes.get(0, 0))
                 gpus[at].append(
-                    _with_gpu_cache(config.rollout, needs[role], size) if role == "rollout" else needs[role]
+                    _with_gpu_cache(training.rollout, needs[role], size) if role == "rollout" else needs[role]
                 )
     devices = [Device(f"GPU {at}", sizes.get(at), on_it) for at, on_it in gpus.items()]
     return [*devices, Device("memory", machine.memory, memory)]
@@ -580,7 +601,7 @@ def _max_tokens(devices: list[Device], role: str, line: Peaks) -> int | None:
 def _fix(config: Config, need: Need, device: Device) -> str:
     """Returns advice for an out-of-memory error: the settings that shrink `need`, the largest consumer on `device`."""
     on_gpu, learner, rollout = device.name.startswith("GPU"), config.learner, config.rollout
-    if config.takes_turns and not need.computes and config.swaps_adapters:
+    if config.plan.takes_turns and not need.computes and config.plan.swaps_adapters:
         return "set sync.adapter=merged"
     if need.role == "rollout engine" and on_gpu:
         if need.kv_cache <= device.sum() - (device.capacity or 0):  # A lower share would not hold the weights.

@@ -14,7 +14,7 @@ from typing import Any
 import torch
 
 from raft_ray import models
-from raft_ray.config import Config, LoraBase
+from raft_ray.config import LoraBase, Sections, TrainingPlan
 from raft_ray.distill.student import as_trained, training_dtype
 from raft_ray.models.adapters import adaptable_layers, adapted_layers
 from raft_ray.models.architectures import layer_values, longest_sequence
@@ -108,7 +108,7 @@ _models: dict[str, ModelSize] = {}
 _students: dict[str, StudentSize] = {}
 
 
-def model_size(config: Config, folder: str) -> ModelSize:
+def model_size(config: Sections, folder: str) -> ModelSize:
     """Returns the size of the model in a folder or on the hub. Raises `ModelError`."""
     key = repr((_identity(config, folder), config.model.dtype))
     if key not in _models:
@@ -116,27 +116,27 @@ def model_size(config: Config, folder: str) -> ModelSize:
     return _models[key]
 
 
-def student_size(config: Config, folder: str) -> StudentSize:
+def student_size(plan: TrainingPlan, folder: str) -> StudentSize:
     """Returns the size of the model in `folder` as `config` trains it. Raises `ModelError`."""
-    lora = replace(config.learner.lora, base=LoraBase.full)
-    key = repr((_identity(config, folder), training_dtype(config), lora, config.distill.damping))
+    lora = replace(plan.learner.lora, base=LoraBase.full)
+    key = repr((_identity(plan, folder), training_dtype(plan), lora, plan.objective.damping_rank))
     if key not in _students:
-        _students[key] = _count_student(student(config, folder, settles=False))
+        _students[key] = _count_student(student(plan, folder, settles=False))
     return _students[key]
 
 
-def student(config: Config, folder: str, *, settles: bool = True) -> Any:
+def student(plan: TrainingPlan, folder: str, *, settles: bool = True) -> Any:
     """Builds the learner's model on the meta device, with its training dtype, adapter and gradient checkpointing.
 
     Args:
         settles: also choose the attention implementation, which takes a forward pass.
     """
-    dtype = training_dtype(config)
-    model = models.empty_model(folder, config.model, dtype)
+    dtype = training_dtype(plan)
+    model = models.empty_model(folder, plan.model, dtype)
     if settles:
         settle_meta_attention(model)
     # peft makes an adapter in float32, DeepSpeed turns it into the model's dtype.
-    return as_trained(model, config, models.split(folder)[1]).to(dtype)
+    return as_trained(model, plan, models.split(folder)[1]).to(dtype)
 
 
 def settle_meta_attention(model: Any) -> None:
@@ -145,7 +145,7 @@ def settle_meta_attention(model: Any) -> None:
         settle_attention(model)
 
 
-def _identity(config: Config, folder: str) -> list[object]:
+def _identity(config: Sections, folder: str) -> list[object]:
     """Returns a cache key for a model's shapes. A local folder counts by its content, since it may be rewritten."""
     trusts = config.model.trust_remote_code
     try:

@@ -154,7 +154,7 @@ def _fill_cpu_engine(chooser: Chooser, profile: InputProfile, machine: Machine) 
     """Proposes large calls of the engine, since a CPU reads all weights for each token of even a single prompt."""
     config = chooser.config
     is_quick = 0 < profile.parameters * (profile.train.longest_prompt + profile.train.usual_answer) <= QUICK_WORK
-    if config.needs_rollouts and not config.takes_turns:
+    if config.plan.needs_rollouts and not config.plan.takes_turns:
         staleness = QUICK_STALENESS if is_quick else CPU_STALENESS
         chooser.propose({"sync.max_staleness": staleness}, "A CPU samples several steps faster in one call")
     batches: dict[str, object] = {}
@@ -182,13 +182,13 @@ def _reason(search: LayoutSearch, layout: RatedLayout) -> str:
         return "The GPUs have room to run the model, but not to train it"
     if config.learner.num_gpus == 1:
         whose = "the cluster's " if machine.nodes else ""
-        used = gpus_needed(stage2(config))
+        used = gpus_needed(stage2(config.plan))
         reason = f"Of {whose}{len(machine.gpus)} GPUs, the run uses {used} and trains on {config.learner.num_workers}"
     else:
         gpu = f"one GPU of {machine.gpus[0] / GIB:.0f} GiB"
-        reason = f"The roles take turns on {gpu}" if config.takes_turns else f"All roles fit on {gpu}"
+        reason = f"The roles take turns on {gpu}" if config.plan.takes_turns else f"All roles fit on {gpu}"
     if config.learner.lora != search.config.learner.lora:
-        base = " on quantised weights" if config.trains_on_quantised else ""
+        base = " on quantised weights" if config.plan.trains_on_quantised else ""
         reason += f", with an adapter{base}, since nothing larger fits"
     if config.learner.offload != search.config.learner.offload:
         reason += ", with the optimizer in main memory"
@@ -268,7 +268,7 @@ def _fit_micro_batches(chooser: Chooser, folder: str, room: int) -> None:
     """Proposes smaller micro-batches if their activations would take more than `room` bytes on a CPU."""
     config = chooser.config
     size = model_size(config, folder)
-    length = row_tokens(config, size.context)
+    length = row_tokens(config.plan, size.context)
     usual = tokens = config.learner.planned_tokens
     while tokens > MIN_MICRO_BATCH and learner_workspace(config, size, tokens, length, fuses_attention=True) > room:
         tokens //= 2

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Any
 
-from raft_ray.config import Config
+from raft_ray.config import Config, TrainingPlan
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import for_method
 from raft_ray.system.machine import NodeResources, take_gpus
@@ -74,7 +74,7 @@ def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]
         if config.refine.gap:
             yield [_processes("teacher", config.teacher, config.teacher.actors)]
     for made in method_configs(config) if Scope.TRAIN in scope else ():
-        yield stage2(made)
+        yield stage2(made.plan)
         if made.keeps_answers or made.writes_questions:
             # An engine writes these before the learners start.
             yield [_processes("rollout", made.refining_engine)]
@@ -101,17 +101,17 @@ def _stage1(config: Config) -> list[Processes]:
     return [*found, *([_processes("rollout", config.refining_engine, config.refine.actors)] if "self" in used else [])]
 
 
-def stage2(config: Config) -> list[Processes]:
+def stage2(plan: TrainingPlan) -> list[Processes]:
     """Returns the groups of processes that run during one training, with the CPUs and GPUs that they request.
 
     Distillation and rehearsal run rollout actors, teachers (`teacher.place=own`), learners and one pipeline actor side
     by side; `sft` and `sdft` alone run learners only, with `eval.every` rollout actors and the pipeline actor as well.
     """
-    found = [_processes("learner", config.learner, config.learner.num_workers)]
-    if config.uses_engines:
-        found += [_processes("rollout", config.rollout, config.rollout.actors), Processes("pipeline", 1, 1, 0)]
-    if config.uses_teachers:
-        found.append(_processes("teacher", config.teacher, config.teacher.actors))
+    found = [_processes("learner", plan.learner, plan.learner.num_workers)]
+    if plan.uses_engines:
+        found += [_processes("rollout", plan.rollout, plan.rollout.actors), Processes("pipeline", 1, 1, 0)]
+    if plan.uses_teachers:
+        found.append(_processes("teacher", plan.teacher, plan.teacher.actors))
     return found
 
 
@@ -122,8 +122,8 @@ def share_cpus(configs: Sequence[Config], cpus: float) -> None:
     """
     shares = []
     for config in configs:
-        roles = [one for one in stage2(config) if one.section != "pipeline"]
-        left = cpus - config.uses_engines  # The pipeline actor keeps its CPU.
+        roles = [one for one in stage2(config.plan) if one.section != "pipeline"]
+        left = cpus - config.plan.uses_engines  # The pipeline actor keeps its CPU.
         if 0 < left < len(roles) and all((one.count, one.cpus) == (1, 1) for one in roles):
             shares += [(getattr(config, one.section), math.floor(100 * left / len(roles)) / 100) for one in roles]
     for section, share in shares:

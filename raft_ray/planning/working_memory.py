@@ -27,7 +27,7 @@ def learner_workspace(config: Config, size: ModelSize, tokens: int, length: int,
     layer = size.itemsize * (6 * size.mlp_width + 12 * _attention_width(size) + 2 * length) + scores
     kept = size.itemsize * size.hidden if config.learner.may_checkpoint else layer
     logits = 4 * max(GPU_CHUNK_BYTES, 4 * CHUNK_SIZE * size.vocabulary)
-    head_gradients = 0 if config.trains_adapter else 2 * 4 * size.vocabulary * size.hidden
+    head_gradients = 0 if config.plan.trains_adapter else 2 * 4 * size.vocabulary * size.hidden
     # No gradient flows through the layers below a damped update.
     frozen = int(FROZEN_SHARE * size.layers) if config.distill.damping.rank and not config.learner.lora.rank else 0
     return tokens * (size.layers - frozen) * kept + max(tokens * layer, logits) + head_gradients

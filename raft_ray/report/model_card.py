@@ -13,11 +13,12 @@ import yaml
 from raft_ray import __version__
 from raft_ray.config import Config
 from raft_ray.config.references import shown
+from raft_ray.config.streams import training_label
 from raft_ray.evaluate.measures import Shown, explanations, measures_in
 from raft_ray.report.changed_facts import EXPLANATIONS
 from raft_ray.report.inputs import at
 from raft_ray.report.learned import describe_questions
-from raft_ray.report.words import ABSENT, format_result, method_label, shown_name
+from raft_ray.report.words import ABSENT, format_result
 from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.trained import read_trained
 from raft_ray.storage.files import write_whole
@@ -49,7 +50,7 @@ def _card(config: Config, folder: Path) -> str:
     # An adapter fits only the model that it was trained on.
     first_base = config.eval.base if config.run.earlier and not is_adapter else None
     base = _hub_name(first_base or config.model.path)
-    method = method_label(shown_name(config.distill.method.value, shown(config)))
+    method = training_label(shown(config.distill))
     metadata = {
         "library_name": "peft" if is_adapter else "transformers",
         "pipeline_tag": "text-generation",

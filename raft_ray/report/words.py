@@ -8,6 +8,7 @@ from itertools import cycle
 from typing import Any, TypeGuard
 
 from raft_ray.config import Method
+from raft_ray.config.streams import training_label
 from raft_ray.evaluate.measures import Measure, Notation, wilson_interval
 from raft_ray.system.hub import COMMIT
 
@@ -109,20 +110,26 @@ METHODS = {
 """The labels of the built-in methods, from the simplest to the most complex."""
 
 
-class _Extended(str):
-    """The name `raft` of a training with the additions of `auto`. It equals that name, and has a label of its own."""
+class _Labelled(str):
+    """The key `raft` of a training that is not the paper's RAFT. It equals that key, and has a label of its own."""
+
+    label: str
 
 
 def shown_name(name: str, config: Any) -> str:
-    """Returns a method's name, which `method_label` shows as RAFT+ if the stored `config` adds to the paper's RAFT."""
+    """Returns the key of a model, which `method_label` shows by what its stored `config` has trained."""
     distill = (config or {}).get("distill") or {}
-    additions = [distill.get("rewordings"), (distill.get("rehearsal") or {}).get("rows")]
-    return _Extended(name) if name == distill.get("method") == Method.raft and any(additions) else name
+    method = str(distill.get("method"))
+    if method not in Method or Method(method).key != Method.raft or name not in (method, Method.raft):
+        return name
+    shown = _Labelled(Method.raft.value)
+    shown.label = training_label(distill)
+    return shown
 
 
 def method_label(name: str) -> str:
     """Returns a built-in method's label, or any other name unchanged."""
-    return METHODS.get(name, name) + "+" * isinstance(name, _Extended)
+    return name.label if isinstance(name, _Labelled) else METHODS.get(name, name)
 
 
 def labelled(name: str) -> tuple[str, str]:

@@ -2,12 +2,13 @@
 
 from pathlib import Path
 
+from raft_ray.config.training_plan import OWN_PREFIX
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.subset import subset
 from raft_ray.report.parts import Column, Example, Part
 from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.catalogue import STREAM_SOURCES
-from raft_ray.synthesis.own_streams import PREFIX, own_source
+from raft_ray.synthesis.own_streams import own_source
 from raft_ray.synthesis.rewording import REWORDINGS
 
 SAMPLES = 6
@@ -19,7 +20,7 @@ def written_samples(folder: Path) -> list[Part]:
     The texts, such as reworded questions, are read from the run folder `folder`. Each kind gets a heading.
     """
     parts: list[Part] = []
-    own = (own_source(file.stem.removeprefix(PREFIX)) for file in sorted(folder.glob(f"{PREFIX}*.jsonl")))
+    own = (own_source(file.stem.removeprefix(OWN_PREFIX)) for file in sorted(folder.glob(f"{OWN_PREFIX}*.jsonl")))
     for source in (REWORDINGS, *STREAM_SOURCES, *own):
         try:
             lines = [line for _, line in read_lines(folder / source.file)]

@@ -7,7 +7,7 @@ from pathlib import Path
 from pydantic import TypeAdapter, ValidationError
 
 from raft_ray.config import Config
-from raft_ray.distill.streams import Stream, table_stream
+from raft_ray.config.streams import Stream
 from raft_ray.errors import DataError, RaftError
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.storage.files import write_whole
@@ -23,7 +23,7 @@ from raft_ray.synthesis.rewording import REWORDINGS
 
 FILE = "streams.json"
 STREAM_SOURCES = (REHEARSAL, NEIGHBOURS, EARLIER_ROWS, POOL)
-"""The streams are written and numbered in this order. Those of `distill.streams` follow them."""
+"""The streams are written in this order. Those of `distill.streams` follow them."""
 
 _STREAMS = TypeAdapter(list[Stream])
 
@@ -32,19 +32,13 @@ def _sources(config: Config) -> list[StreamSource]:
     return [*STREAM_SOURCES, *own_sources(config)]
 
 
-def planned_streams(config: Config) -> list[Stream]:
-    """Returns the streams that `config` turns on, beginning with the user's table."""
-    streams = [stream for source in _sources(config) if (stream := source.stream(config)).rows]
-    return [table_stream(config), *streams]
-
-
 def training_streams(config: Config, folder: Path, *, has_begun: bool) -> list[Stream]:
     """Returns the streams of the training in `folder`, beginning with the user's table.
 
     A training that has begun keeps its streams and the sources of their responses. Their other settings follow
     `config`, as far as that describes them.
     """
-    planned = {stream.name: stream for stream in planned_streams(config)}
+    planned = {stream.name: stream for stream in config.plan.streams}
     if not (has_begun and (folder / FILE).exists()):
         return list(planned.values())
     fix = "put it back as it was, or start anew with --run-dir"

@@ -9,11 +9,10 @@ from itertools import chain, cycle, islice, zip_longest
 
 import numpy as np
 
-from raft_ray.config import Config, Response, Teaches
+from raft_ray.config import Teaches
 from raft_ray.data.answer_kinds import KIND_SAMPLE
 from raft_ray.data.taught_rows import TaughtRow, as_rows
 from raft_ray.distill.order import RowOrder
-from raft_ray.distill.streams import Stream
 from raft_ray.synthesis.example_lines import Line
 from raft_ray.synthesis.interface import StreamSource, Synthesis, WrittenTexts
 from raft_ray.synthesis.search import RowSearch
@@ -65,15 +64,8 @@ def _row_lines(synthesis: Synthesis, row: TaughtRow, generator: random.Random, m
     return list(filter(synthesis.fits, lines))
 
 
-def _settings(config: Config) -> Stream:
-    rows = config.distill.earlier_rows if config.run.earlier else 0
-    response = Response.stored if config.needs_teacher and not config.holds_to_first_base else Response.none
-    return Stream(rows=rows, response=response, stressed=True).holding(1.0)
-
-
 EARLIER_ROWS = StreamSource(
     "earlier",
     "Rows of the earlier runs, on which the model is held to the answers that it has learned.",
     _write,
-    _settings,
 )

@@ -18,7 +18,7 @@ from typing import Any
 from pydantic import BaseModel, Field, JsonValue, PositiveInt, ValidationError
 
 from raft_ray.config import Response
-from raft_ray.distill.streams import Stream
+from raft_ray.config.streams import Stream
 from raft_ray.errors import DataError, RaftError
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRow

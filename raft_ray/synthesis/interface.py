@@ -8,18 +8,19 @@ trains on the same texts whatever today's code would write.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from itertools import batched, chain
 from pathlib import Path
 from typing import Any, NamedTuple, Unpack
 
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
+from raft_ray.config.streams import Stream
+from raft_ray.config.training_plan import configured_streams
 from raft_ray.data import Row, RowTable
 from raft_ray.data.answer_kinds import KIND_SAMPLE
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.taught_rows import TaughtRow, as_rows, shared_system_prompt
-from raft_ray.distill.streams import Stream
 from raft_ray.errors import DataError, RaftError
 from raft_ray.generation.cache import across_runs
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
@@ -142,14 +143,12 @@ class TextSource:
 class StreamSource(TextSource):
     """Writes the examples of a stream (`raft_ray.synthesis.example_lines`). If it writes none, the stream is off."""
 
-    settings: Callable[[Config], Stream]
-    """Returns how the stream is trained. With `rows=0`, nothing is written."""
     select: Callable[[Config, list[Line]], list[Line]] = lambda config, lines: lines
     """Returns the examples that are trained, given the lines of the file. It may repeat or shorten some."""
 
     def stream(self, config: Config) -> Stream:
-        """Returns the stream's settings under `config`, with its name."""
-        return replace(self.settings(config), name=self.name)
+        """Returns how the stream is trained under `config`. It has no rows if it is off."""
+        return configured_streams(config)[self.name]
 
 
 def store_texts(source: TextSource, synthesis: Synthesis, folder: Path, *, has_begun: bool) -> str:

@@ -25,12 +25,11 @@ from typing import NamedTuple
 
 import regex
 
-from raft_ray.config import Config, Response
+from raft_ray.config import Config
 from raft_ray.data import Row
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.general import general_facts
 from raft_ray.data.table_language import table_language
-from raft_ray.distill.streams import Stream
 from raft_ray.generation.embed import make_embedder, unit_vectors
 from raft_ray.generation.requests import Completion, Request
 from raft_ray.matching.key_facts import content_words, invented_facts, states
@@ -374,12 +373,6 @@ def _line(messages: Messages, answer: Completion, row: int | None) -> Line:
     return {"row": row, "messages": messages, "answer": answer.text, "truncated": answer.truncated}
 
 
-def _settings(config: Config) -> Stream:
-    neighbours = config.distill.neighbours
-    response = Response.stored if config.needs_teacher else Response.none
-    return Stream(rows=neighbours.rows, response=response, front_load=neighbours.front_load).holding(neighbours.weight)
-
-
 def _select(config: Config, lines: list[Line]) -> list[Line]:
     """Repeats the neighbours that have a sure answer. Encoding an answer again may take it past its token limit."""
     sure = [line for line in lines if line.get("fact")]
@@ -391,6 +384,5 @@ NEIGHBOURS = StreamSource(
     "neighbours",
     "Questions that no row answers. The model is held to its original answers.",
     _write,
-    _settings,
     _select,
 )

@@ -2,16 +2,12 @@
 
 from functools import partial
 
-from raft_ray.config import Config, Response
+from raft_ray.config import Config
 from raft_ray.config.import_paths import import_function
-from raft_ray.config.method import StreamConfig
-from raft_ray.distill.streams import Stream
+from raft_ray.config.training_plan import OWN_PREFIX
 from raft_ray.errors import ConfigError, DataError, RaftError, first_line
 from raft_ray.synthesis.example_lines import encode_example, example_fault
 from raft_ray.synthesis.interface import StreamSource, Synthesis, WrittenTexts
-
-PREFIX = "own_"
-"""Precedes the name of a user's stream, whose file and metrics then cannot replace those of the run."""
 
 
 def own_sources(config: Config) -> list[StreamSource]:
@@ -22,27 +18,16 @@ def own_sources(config: Config) -> list[StreamSource]:
 def own_source(name: str) -> StreamSource:
     """Returns the source of the stream `distill.streams.NAME`."""
     return StreamSource(
-        f"{PREFIX}{name}",
+        f"{OWN_PREFIX}{name}",
         f"Your function wrote these examples for `distill.streams.{name}`.",
         partial(_write, name),
-        lambda config: _stream(config.distill.streams[name]),
-    )
-
-
-def _stream(own: StreamConfig) -> Stream:
-    return Stream(
-        rows=own.rows,
-        response=own.response,
-        max_new_tokens=own.max_new_tokens if own.response is Response.sampled else 0,
-        cross_entropy=own.cross_entropy,
-        kl=own.kl,
-        teaches=own.cross_entropy > 0 if own.teaches is None else own.teaches,
     )
 
 
 def _write(name: str, synthesis: Synthesis) -> WrittenTexts:
     own, key = synthesis.config.distill.streams[name], f"distill.streams.{name}.examples"
-    function, stream, where = import_function(str(own.examples), key), _stream(own), f"{key}={own.examples}"
+    function, where = import_function(str(own.examples), key), f"{key}={own.examples}"
+    stream = own_source(name).stream(synthesis.config)
     contract = "it must yield examples such as {'messages': [{'role': 'user', 'content': ...}], 'answer': ...}"
     try:
         lines = list(function(synthesis))

@@ -19,7 +19,6 @@ from heapq import nlargest
 from itertools import cycle, pairwise
 
 from raft_ray.config import Config
-from raft_ray.distill.streams import Stream
 from raft_ray.errors import DataError
 from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.matching.normalise import count_words
@@ -225,10 +224,6 @@ def _deciding_tokens(synthesis: Synthesis, replies: Sequence[str]) -> dict[str, 
     return counts
 
 
-def _settings(config: Config) -> Stream:
-    return Stream(rows=config.distill.pool.rows, cross_entropy=config.distill.pool.weight)
-
-
 def _select(config: Config, lines: list[Line]) -> list[Line]:
     """Repeats the examples of a reply that has too few, and leaves out refusals beyond their share.
 
@@ -252,6 +247,5 @@ POOL = StreamSource(
     "pool",
     "Messages within the table's domain. Each is trained on the first words of a row's answer, or on the refusal.",
     _write,
-    _settings,
     _select,
 )

@@ -8,10 +8,9 @@ so later runs of the same model take it from the user's cache.
 import math
 from pathlib import Path
 
-from raft_ray.config import Config, Response
+from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.config.resume import stored_settings
-from raft_ray.distill.streams import Stream
 from raft_ray.errors import DataError, RaftError
 from raft_ray.generation.embed import make_embedder
 from raft_ray.generation.requests import Request
@@ -157,24 +156,11 @@ def changed_source(synthesis: Synthesis, folder: Path) -> str:
     return f"{folder / FILE} keeps what the training began with; {shown(rehearsal.prompts)} has other prompts"
 
 
-def _settings(config: Config) -> Stream:
-    rehearsal = config.distill.rehearsal
-    response = Response.stored if config.keeps_answers else Response.sampled
-    return Stream(
-        rows=rehearsal.rows,
-        every=rehearsal.every,
-        response=Response.none if config.uses_replay else response,
-        max_new_tokens=0 if config.keeps_answers else rehearsal.max_new_tokens,
-        front_load=rehearsal.front_load,
-        measures_drift=not config.uses_replay,
-    ).holding(rehearsal.weight * rehearsal.every)
-
-
 def _select(config: Config, lines: list[Line]) -> list[Line]:
     """Cuts the answers at their token limit, which encoding them again may exceed."""
     return [line | {"answer_tokens": config.distill.rehearsal.max_new_tokens} for line in lines]
 
 
 REHEARSAL = StreamSource(
-    "rehearsal", "General prompts, on which the model is held to its original behaviour.", _write, _settings, _select
+    "rehearsal", "General prompts, on which the model is held to its original behaviour.", _write, _select
 )

@@ -65,4 +65,4 @@ def test_a_model_that_vllm_cannot_serve_is_refused_with_the_fix_and_trains_witho
 
     assert second["sft_loss"] < first["sft_loss"]
     chosen = settings.load(str(tmp_path / "whole" / "run"))
-    assert damped_inputs(load_student(chosen, chosen.model.path))
+    assert damped_inputs(load_student(chosen.plan, chosen.model.path))

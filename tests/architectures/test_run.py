@@ -62,7 +62,7 @@ def test_an_adapter_that_engines_cannot_swap_is_refused_before_stage_1(
 def test_an_adapter_that_they_can_swap_passes_the_trial(
     ray_cluster: None, make_config: Callable[..., Config], tiny_model: Path, tmp_path: Path
 ) -> None:
-    try_model(make_config(tmp_path, *HOT, "learner.zero_stage=3"), str(tiny_model), tmp_path)
+    try_model(make_config(tmp_path, *HOT, "learner.zero_stage=3").plan, str(tiny_model), tmp_path)
 
 
 def test_a_trial_that_hangs_is_named_and_leaves_its_place_to_the_next(
@@ -72,8 +72,8 @@ def test_a_trial_that_hangs_is_named_and_leaves_its_place_to_the_next(
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("actors.distill.trial._load", lambda *_: time.sleep(600))
         with pytest.raises(RaftError, match=r"^a learner's trial .* after 2 s; raise learner\.timeout$"):
-            try_model(make_config(tmp_path, most, "learner.timeout=2"), str(tiny_model), tmp_path)
-    try_model(make_config(tmp_path, most, "learner.timeout=200"), str(tiny_model), tmp_path)
+            try_model(make_config(tmp_path, most, "learner.timeout=2").plan, str(tiny_model), tmp_path)
+    try_model(make_config(tmp_path, most, "learner.timeout=200").plan, str(tiny_model), tmp_path)
 
 
 def test_no_engine_of_a_pool_writes_for_a_model_that_vllm_computes_otherwise(

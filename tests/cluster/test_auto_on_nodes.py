@@ -23,8 +23,10 @@ def test_a_job_plans_for_the_gpus_that_workers_declare_and_ray_places_its_roles(
 
         assert not ray.is_initialized()
         assert "Of the cluster's 4 GPUs, the run uses 4 and trains on 2" in capsys.readouterr().out
-        assert not default.uses_engines
+        assert not default.plan.uses_engines
         assert default.learner.num_workers >= config.learner.num_workers
         with cluster(config):
-            bundles = [{"CPU": group.cpus, "GPU": group.gpus} for group in stage2(config) for _ in range(group.count)]
+            bundles = [
+                {"CPU": group.cpus, "GPU": group.gpus} for group in stage2(config.plan) for _ in range(group.count)
+            ]
             assert placement_group(bundles).wait(120)

@@ -44,4 +44,4 @@ def test_each_check_is_a_valid_training_on_the_gpus_that_it_asks_for(check, tmp_
     config = check.config(gpus, tmp_path)
 
     check_values(config)
-    assert gpus_needed(stage2(config)) == gpus
+    assert gpus_needed(stage2(config.plan)) == gpus

@@ -110,9 +110,9 @@ def life(arguments: dict[str, Any]) -> None:
     config, out, stop = arguments["config"], Path(arguments["out"]), arguments["stop"]
     rank, ranks = ray.train.get_context().get_world_rank(), ray.train.get_context().get_world_size()
     run = {"order": ORDER, "trained": SimpleNamespace(rows="digest of the rows"), "settings": {}, "checkpoint_bytes": 0}
-    task: Any = SimpleNamespace(config=config, storage=arguments["storage"], start=arguments["start"], **run)
+    task: Any = SimpleNamespace(plan=config.plan, storage=arguments["storage"], start=arguments["start"], **run)
     checkpoints = Checkpoints(task, KEY)
-    engine = make_engine(config, arguments["folder"], universal=checkpoints.universal)
+    engine = make_engine(config.plan, arguments["folder"], universal=checkpoints.universal)
     restored = checkpoints.restore(engine)
     seen: dict[str, Any] = {
         "loaded": None if restored is None else full_state(engine, config.learner.zero_stage),

@@ -51,7 +51,7 @@ def test_a_document_and_a_table_are_trained_reported_resumed_and_added_to(tmp_pa
         assert "Documents: 1 file: 2 passages" in told
         assert "left out, since it is empty" in told
         stored = settings.load(str(whole))
-        assert (stored.uses_distillation, stored.data.test, stored.data.train) == (False, None, str(docs))
+        assert (stored.plan.uses_distillation, stored.data.test, stored.data.train) == (False, None, str(docs))
         assert stored.distill.refusal
         assert {line["answer"] for line in lines(whole / "document_rows.jsonl")} == {
             "Ada Byron built the wheel in 1871."

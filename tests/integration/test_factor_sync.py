@@ -29,7 +29,7 @@ class Served:
         from actors.distill.rollout import RolloutActor
 
         half_storage.LARGE_PARAMETERS = 1
-        self.actor = RolloutActor(config, folder, EncodedRows(), "served", config.run.dir)
+        self.actor = RolloutActor(config.plan, folder, EncodedRows(), "served", config.run.dir)
 
     def logprobs(self, weights, prompt, asleep=False):
         if asleep:
@@ -67,10 +67,10 @@ def test_an_engine_computes_what_the_learner_does_from_the_factors_alone(
 ):
     monkeypatch.setattr(half_storage, "LARGE_PARAMETERS", 1)
     config = make_config(tmp_path, key, f"model.dtype={dtype}", "learner.zero_stage=0")
-    model = load_student(config, str(half_model))
+    model = load_student(config.plan, str(half_model))
     for damped in damped_inputs(model).values():
         damped.basis.normal_(generator=torch.Generator().manual_seed(0))
-    publisher = Publisher(config, model, 0, hold=dict)
+    publisher = Publisher(config.plan, model, 0, hold=dict)
     options = actor_options(num_cpus=1, num_gpus=0, threads=1)
     served = ray.remote(Served).options(**options).remote(config, str(half_model))
     before = torch.zeros(len(ANSWER))

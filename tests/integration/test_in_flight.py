@@ -91,7 +91,7 @@ def test_a_trajectory_crosses_an_update_and_says_which_tokens_came_from_which_ve
         actor: Any = (
             ray.remote(RolloutActor)
             .options(**options, max_concurrency=2)
-            .remote(config, resolve(TINY), table, "rollout-0", str(tmp_path))
+            .remote(config.plan, resolve(TINY), table, "rollout-0", str(tmp_path))
         )
         ray.get(actor.load_weights.remote(packed[0]), timeout=LIMIT)
         batch = RolloutBatch(1, 0, (SampleId(0, 0), SampleId(0, 1)))

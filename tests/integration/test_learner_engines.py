@@ -64,14 +64,14 @@ def trained(config: Config, folder: str, checkpoint: Path) -> list[torch.Tensor]
     batches = make_micro_batches(rows(), None, total=4, tokens=24, share_prompt=True)
     assert len(batches) > 1
     for resumes in (False, True):
-        engine = make_engine(config, folder)
+        engine = make_engine(config.plan, folder)
         # Rounded rotary frequencies would turn every later position by another angle than the engines do.
         assert engine.module.model.model.rotary_emb.inv_freq.dtype is torch.float32
         found += [] if resumes else [weights(engine)]
         for step in range(3):
             if resumes and step == 2:
                 engine.save_checkpoint(str(checkpoint), tag="state")
-                engine = make_engine(config, folder)
+                engine = make_engine(config.plan, folder)
                 with weights_only():
                     assert engine.load_checkpoint(str(checkpoint), tag="state", load_module_strict=False)[0]
             train_step(engine, batches, balancer=EmaBalancer(), ranks=1, keep_graph=True, reduce=list)
@@ -135,7 +135,7 @@ def first_steps(configs: list[Config], folder: str, store: Path, rank: int, rank
     found = []
     batches = make_micro_batches(rows(), None, total=4 * ranks, tokens=200, share_prompt=True)
     for config in configs:
-        engine = make_engine(config, folder)
+        engine = make_engine(config.plan, folder)
         before = weights(engine)
         train_step(engine, batches, balancer=EmaBalancer(), ranks=ranks, keep_graph=True, reduce=list)
         found.append(before + weights(engine))
@@ -172,7 +172,7 @@ def trees_and_padding(config, folder, store):
     scored, found = rows_and_samples(6), []
     for is_fast in (False, True):
         config.learner.zero_stage, losses.prefers_sparse = 3 * is_fast, lambda *_, is_fast=is_fast: is_fast
-        engine, balancer = make_engine(config, folder), EmaBalancer()
+        engine, balancer = make_engine(config.plan, folder), EmaBalancer()
         depth = tree_depth(engine.module.model) * is_fast
         batches = make_micro_batches(*scored, total=6, tokens=30, share_prompt=False, tree_depth=depth)
         assert all((batch.tree is not None) == is_fast for batch in batches)
@@ -201,7 +201,7 @@ def gradient_norms(config, folder, store):
     batches, found = make_micro_batches(*rows_and_samples(3), total=3, tokens=1, share_prompt=True), ({}, {})
     for stage, dtype, keeps in product((1, 2, 3), (Dtype.float32, Dtype.bfloat16), (False, True)):
         config.learner.zero_stage, config.model.dtype = stage, dtype
-        engine = make_engine(config, folder)
+        engine = make_engine(config.plan, folder)
         for step in range(2):
             train_step(engine, batches, balancer=EmaBalancer(), ranks=1, keep_graph=keeps, reduce=list)
             found[keeps][stage, dtype, step] = float(engine.get_global_grad_norm())
@@ -231,7 +231,7 @@ def half_precision_steps(config, folder, store):
 
     for stage in (0, 2):
         config.learner.zero_stage = stage
-        engine = make_engine(config, folder)
+        engine = make_engine(config.plan, folder)
         before = masters(engine)
         train_step(engine, batches, balancer=EmaBalancer(), ranks=1, keep_graph=True, reduce=list)
         found.append((float(engine.get_global_grad_norm()), masters(engine) - before))
@@ -253,7 +253,6 @@ def steps_with_little_memory(config, folder, store):
     from actors.distill.ranks import Ranks
     from actors.distill.student_engine import make_engine
     from raft_ray.distill import pass_sizes
-    from raft_ray.distill.streams import table_stream
 
     os.environ |= {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "1"}
     torch.distributed.init_process_group("gloo", init_method=f"file://{store}", rank=0, world_size=1)
@@ -270,11 +269,11 @@ def steps_with_little_memory(config, folder, store):
 
     for stage, most in ((0, 1000), (0, 30), (0, 1), (2, 30)):
         config.learner.zero_stage = stage
-        engine, balancer, notices = make_engine(config, folder), EmaBalancer(), []
+        engine, balancer, notices = make_engine(config.plan, folder), EmaBalancer(), []
         engine.module.costs = pass_sizes.PassCosts(layers=2, per_layer=100, per_checkpoint=50, per_batch=0, logits=0)
         engine.module.model.get_input_embeddings().register_forward_hook(partial(limit, most))
         options = {"share_prompt": True, "ranks": Ranks(1, engine.device), "notify": notices.append}
-        runner = step_runner.StepRunner(engine, config, folder, [table_stream(config)], **options)
+        runner = step_runner.StepRunner(engine, config.plan, folder, **options)
         seen = []
         try:
             for _ in range(2):
@@ -308,7 +307,6 @@ def steps_with_and_without_graphs(config, folder, store):
     from actors.distill.ranks import Ranks
     from actors.distill.student_engine import make_engine
     from raft_ray.distill.pass_sizes import measure_costs
-    from raft_ray.distill.streams import table_stream
 
     os.environ |= {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "1"}
     torch.distributed.init_process_group("gloo", init_method=f"file://{store}", rank=0, world_size=1)
@@ -318,10 +316,10 @@ def steps_with_and_without_graphs(config, folder, store):
     for may_replay in (False, True):
         step_runner.StepRunner._may_replay = lambda _, may_replay=may_replay: may_replay
         config.learner.gradient_checkpointing = True
-        engine, balancer = make_engine(config, folder), EmaBalancer()
+        engine, balancer = make_engine(config.plan, folder), EmaBalancer()
         config.learner.gradient_checkpointing, engine.module.costs = None, measure_costs(engine.module.model)
         options = {"share_prompt": True, "ranks": Ranks(1, engine.device), "notify": print}
-        runner = step_runner.StepRunner(engine, config, folder, [table_stream(config)], **options)
+        runner = step_runner.StepRunner(engine, config.plan, folder, **options)
         with gpu_layout():
             for _ in range(2):
                 runner.step(scored, balancer)
@@ -345,8 +343,8 @@ def zero_settings(config, misspelt, folder, store):
     os.environ |= {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "1"}
     torch.distributed.init_process_group("gloo", init_method=f"file://{store}", rank=0, world_size=1)
     with pytest.raises(RaftError, match=r"^learner\.deepspeed: .*reduce_bucket"):
-        make_engine(misspelt, folder)
-    engine = make_engine(config, folder)
+        make_engine(misspelt.plan, folder)
+    engine = make_engine(config.plan, folder)
     return engine.zero_optimization_stage(), engine.zero_reduce_bucket_size()
 
 

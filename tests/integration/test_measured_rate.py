@@ -65,7 +65,7 @@ def measured(configs, folder, store, rank, ranks):
         effect = ADAPTER_EFFECT if learner.lora.rank else EFFECT
         for measures in (True, False):
             torch.manual_seed(rank)
-            engine = make_engine(config, folder, checked=False)
+            engine = make_engine(config.plan, folder, checked=False)
             if measures:
                 probe = FirstStep(engine, general, learner.planned_tokens)
                 rate = measure_rate(probe, [batch, batch], guess=learner.lr, effect=effect)

@@ -51,7 +51,7 @@ def make_client(timeout: float = 300, **behaviours: str) -> WeightPush:
     """It sends version 5 of no weights, whose checksum is 0."""
     config = Config()
     config.sync.timeout, config.rollout.tensor_parallel = timeout, 2
-    client = WeightPush(config, None, 0, hold=lambda version: {})
+    client = WeightPush(config.plan, None, 0, hold=lambda version: {})
     client.members = {name: ray.remote(Member).options(num_cpus=0).remote(how) for name, how in behaviours.items()}
     client.version = 5
     return client

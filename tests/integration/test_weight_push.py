@@ -34,7 +34,7 @@ class Rollout(RolloutActor):
 
     def __init__(self, config: Config, name: str, run_dir: str, gpu: str) -> None:
         ids = prompt_ids()
-        super().__init__(config, resolve(TINY), {0: EncodedRow(0, ids, [2], ids)}, name, run_dir)
+        super().__init__(config.plan, resolve(TINY), {0: EncodedRow(0, ids, [2], ids)}, name, run_dir)
         fake_gpu.install(gpu, run_dir)
 
     def corrupt_next(self) -> None:
@@ -67,7 +67,7 @@ class Learner:
 
         # Many parts for a model of two layers.
         weight_push.PACKED_BYTES = 2**15
-        self.engine = make_engine(config, resolve(TINY))
+        self.engine = make_engine(config.plan, resolve(TINY))
         self.model = self.engine.module.model
         self.members: dict[str, Any] = {}
         self.held: list[int] = []
@@ -75,7 +75,7 @@ class Learner:
         self.publishers = {}
         for backend in SyncBackend:
             config.sync.backend = backend
-            self.publishers[backend] = Publisher(config, self.model, rank, self.hold)
+            self.publishers[backend] = Publisher(config.plan, self.model, rank, self.hold)
         fake_gpu.install(f"gpu-{rank}", run_dir)
 
     def hold(self, version: int) -> dict[str, Any]:

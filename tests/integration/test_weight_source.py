@@ -18,7 +18,7 @@ def sent(model: Any, stage: int, dtype: Dtype) -> tuple[dict[str, torch.Tensor],
 
     config = Config()
     config.learner.zero_stage, config.model.dtype = stage, dtype
-    source = WeightPush(config, model, 0, hold=lambda version: {})
+    source = WeightPush(config.plan, model, 0, hold=lambda version: {})
     found = dict(NCCLTrainerWeightTransferEngine._checked_iter(source, source.metadata()))
     assert sum(source.sizes()) == sum(tensor.nbytes for tensor in found.values())
     return found, source._checksum.value()

@@ -115,12 +115,12 @@ class Running:
             self.made.append(Actor(name, **rollout))
             return self.made[-1]
 
-        self.rollouts = ActorGroup("rollout", config, make)
-        teachers = ActorGroup("teacher", config, lambda name: Actor(name, **(teacher or {})))
-        self.rollouts.fill(config.rollout.actors if config.uses_engines else 0)
-        teachers.fill(config.teacher.actors if config.uses_teachers else 0)
+        self.rollouts = ActorGroup("rollout", config.plan, make)
+        teachers = ActorGroup("teacher", config.plan, lambda name: Actor(name, **(teacher or {})))
+        self.rollouts.fill(config.rollout.actors if config.plan.uses_engines else 0)
+        teachers.fill(config.teacher.actors if config.plan.uses_teachers else 0)
         self.flow = Flow(
-            config,
+            config.plan,
             order,
             EncodedRows(EncodedRow(row, [1], [2], [3]) for row in range(rows)),
             records,

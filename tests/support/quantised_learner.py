@@ -31,7 +31,7 @@ def check(base: str) -> None:
     keys = ["data.train=x.jsonl", "learner.lora.rank=4", f"learner.lora.base={base}", "learner.lr=0.01"]
     config = settings.load("smoke", [*keys, "model.dtype=float32"])
     original = models.load_model(models.TINY, config.model)
-    engine: Any = make_engine(config, models.TINY)
+    engine: Any = make_engine(config.plan, models.TINY)
     model = engine.module.model
 
     layers = quantised_layers(model)
@@ -64,4 +64,4 @@ def check(base: str) -> None:
     trained = {f"model.{name}" for name, parameter in model.named_parameters() if parameter.requires_grad}
     assert engine.module.state_dict().keys() == trained
     # The plan counts what is held, and a twentieth for scales at most.
-    assert held <= whole - saved_bytes(student(config, models.TINY), config.learner.lora.base) <= 1.05 * held
+    assert held <= whole - saved_bytes(student(config.plan, models.TINY), config.learner.lora.base) <= 1.05 * held

@@ -158,7 +158,7 @@ def _uses_gpus(config: Config) -> bool:
 
 def _overlaps(config: Config) -> bool:
     """Returns whether a run's processes, such as a vLLM engine and a learner, may compute at the same time."""
-    in_turns = config.sync.max_staleness == 0 or (config.merges_steps and takes_all_cores(config))
+    in_turns = config.sync.max_staleness == 0 or (config.plan.merges_steps and takes_all_cores(config.plan))
     return not in_turns or config.refine.actors > 1 or any(model.path for model in config.refine.models.values())
 
 

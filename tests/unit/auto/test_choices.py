@@ -60,7 +60,7 @@ def test_the_kind_of_answers_decides_target_and_rewording_and_the_method_stays_r
     assert (config.target, config.distill.rewordings > 0) == (target, rewords)
     assert (config.refine.fallback_model is not None) == (answers is FACTS)
     assert config.learner.measure_lr
-    assert (config.distill.method, config.needs_rollouts, config.uses_teachers) == ("raft", False, True)
+    assert (config.distill.method, config.plan.needs_rollouts, config.plan.uses_teachers) == ("raft", False, True)
     assert config.distill.rehearsal.rows > 0
     assert config.learner.schedule == "linear"
     assert f"learner.epochs={config.learner.epochs}" in told
@@ -85,8 +85,8 @@ def test_a_default_that_is_pinned_to_its_commit_is_still_chosen(name, is_kept):
 def test_a_user_who_sets_up_rollouts_gets_them(key):
     config, _ = chosen(FACTS, key)
 
-    assert config.needs_rollouts
-    assert config.shows_reference
+    assert config.plan.needs_rollouts
+    assert config.plan.shows_reference
 
 
 def test_an_faq_keeps_its_own_words_and_gets_a_refusal_that_no_baseline_has():
@@ -95,7 +95,7 @@ def test_an_faq_keeps_its_own_words_and_gets_a_refusal_that_no_baseline_has():
     assert config.distill.refusal.endswith("Please contact help@lamps.example.")
     assert (config.target, config.distill.pool.rows > 0) == ("gold", True)
     assert settings.for_method(config, "sft").distill.pool.rows == 0
-    assert settings.for_method(config, "opd").needs_rollouts
+    assert settings.for_method(config, "opd").plan.needs_rollouts
     assert chosen(FACTS)[0].distill.pool.rows == 0
     assert chosen(FACTS, "distill.refusal=Ask Ada.")[0].distill.pool.rows > 0
 
@@ -232,7 +232,7 @@ def test_placement_and_rate_follow_machine_and_model(
     learner = config.learner
 
     assert (learner.num_gpus, learner.num_workers, learner.lora.rank) == (learner_gpus, workers, rank)
-    assert config.takes_turns == takes_turns
+    assert config.plan.takes_turns == takes_turns
     assert 1e-5 < learner.lr / (10 if rank else 1) < 2e-5
     if gpus:
         assert config.model.dtype == "bfloat16"
@@ -332,7 +332,7 @@ def test_questions_about_passages_are_taught_like_an_faq_without_the_teacher():
     config = settings.load("auto", ["model.path=random:tiny", "data.train=train.jsonl"])
     choose_settings(config, Scope.ALL, CPU)
 
-    assert (config.target, config.uses_distillation, config.asks_table) == ("gold", False, True)
+    assert (config.target, config.plan.uses_distillation, config.asks_table) == ("gold", False, True)
     assert (config.distill.rewordings, bool(config.distill.refusal)) == (6, True)
     assert 0 < config.distill.pool.weight < 1
 

@@ -131,7 +131,7 @@ def test_bare_results_are_solved_and_validated_by_their_accuracy():
     config, _ = chosen(PROBLEMS["recurring results"], None)
 
     assert (config.refine.solve, config.target, config.eval.best_by) == (True, "fused", "accuracy")
-    assert (config.needs_rollouts, config.refine.attempts, config.learner.epochs) == (False, 4, 4)
+    assert (config.plan.needs_rollouts, config.refine.attempts, config.learner.epochs) == (False, 4, 4)
     assert config.distill.rehearsal.rows > 0
 
 
@@ -155,9 +155,9 @@ def test_a_user_who_trains_solutions_in_another_way_gets_a_measured_rate(key):
 def test_a_large_model_gets_the_teacher_and_room_for_its_solutions(large_model):
     config, _ = chosen(None, None, *QUOTES, large_model)
 
-    assert (config.refine.solve, config.needs_rollouts, config.shows_reference) == (True, True, True)
+    assert (config.refine.solve, config.plan.needs_rollouts, config.plan.shows_reference) == (True, True, True)
     assert 512 <= config.refine.max_new_tokens <= config.eval.domain_max_new_tokens < config.model.context
-    assert not chosen(OTHERS["labels"], None, large_model, "data.teaches=skill")[0].needs_rollouts
+    assert not chosen(OTHERS["labels"], None, large_model, "data.teaches=skill")[0].plan.needs_rollouts
 
 
 @pytest.mark.parametrize("key", ["distill.target=gold", "eval.domain_metric=exact", "refine.solve=false"])

@@ -146,8 +146,8 @@ def test_a_model_that_no_gpu_holds_is_split_in_every_role(folders):
 
     assert has_room(chooser)
     assert (config.learner.zero_stage, config.rollout.tensor_parallel, config.teacher.num_gpus) == (3, 2, 2)
-    assert gpus_needed(stage2(config)) == 8
-    assert replace(config, sync=fastest_sync(config)).sends_factors
+    assert gpus_needed(stage2(config.plan)) == 8
+    assert replace(config, sync=fastest_sync(config)).plan.sends_factors
 
 
 def test_no_process_is_split_over_nodes(folders, no_suggestions):
@@ -202,7 +202,7 @@ def test_engines_on_gpus_may_sample_ahead_unless_they_take_turns(folders, size, 
 
     check_values(config)
     assert config.sync.max_staleness == staleness
-    assert gpus_needed(stage2(config)) == len(MACHINES[machine].gpus)
+    assert gpus_needed(stage2(config.plan)) == len(MACHINES[machine].gpus)
 
 
 def write_table(kind):
@@ -246,7 +246,7 @@ def test_every_kind_of_table_gets_every_layout_of_the_manual(folders, no_suggest
 
             assert (config.distill.pool.rows > 0) == (kind in ("faq", "documents"))
             assert not any(line.startswith("No layout") for line in lines)
-            assert gpus_needed(stage2(config)) > len(machine.gpus) / 2
+            assert gpus_needed(stage2(config.plan)) > len(machine.gpus) / 2
             check_values(config)
             check_memory(config, folder, folder, machine)
 

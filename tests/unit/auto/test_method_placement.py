@@ -47,10 +47,10 @@ def test_a_preset_uses_the_gpus_and_changes_nothing_but_devices_and_limits(load,
 
         changed = {key for key, value in settings.flatten(config).items() if value != before[key]}
         assert changed <= DEVICE_KEYS | ROW_LIMITS | {"run.auto"}
-        assert (config.sync.max_staleness, config.trains_adapter) == (0, False)
+        assert (config.sync.max_staleness, config.plan.trains_adapter) == (0, False)
         assert not any(line.startswith("No layout") for line in lines)
         assert all(group.gpus for stage in stages(config) for group in stage if group.section != "pipeline")
-        assert len(machine.gpus) / 2 < gpus_needed(stage2(config)) <= len(machine.gpus)
+        assert len(machine.gpus) / 2 < gpus_needed(stage2(config.plan)) <= len(machine.gpus)
         check_values(config)
 
 
@@ -63,14 +63,14 @@ def test_a_comparison_leaves_gpus_to_the_engines_of_its_other_methods(load):
     config = load("sft", "compare.methods=[sft,raft]")
     choose_settings(config, Scope.ALL, EIGHT_GPUS, compares=True)
 
-    assert 4 < gpus_needed(stage2(settings.for_method(config, "raft"))) <= 8
+    assert 4 < gpus_needed(stage2(settings.for_method(config, "raft").plan)) <= 8
 
 
 def test_a_smaller_gpu_trains_all_weights_with_the_optimizer_in_main_memory(load):
     config = load("paper")
     choose_settings(config, Scope.ALL, Machine(128 * GIB, [48 * GIB]))
 
-    assert (config.learner.offload, config.learner.zero_stage, config.trains_adapter) == (["optimizer"], 2, False)
+    assert (config.learner.offload, config.learner.zero_stage, config.plan.trains_adapter) == (["optimizer"], 2, False)
 
 
 def test_a_method_without_room_is_refused_with_keys_that_fit(load):
@@ -119,7 +119,7 @@ def test_keys_for_gpus_are_checked_once_the_roles_are_placed(load, monkeypatch):
     monkeypatch.setattr("actors.runtime.survey.survey_cluster", lambda _: EIGHT_GPUS)
     config = settle.final_config(load("raft", "sync.backend=nccl"), Scope.ALL, [])
 
-    assert (config.sync.backend, gpus_needed(stage2(config))) == ("nccl", 8)
+    assert (config.sync.backend, gpus_needed(stage2(config.plan))) == ("nccl", 8)
 
 
 def test_a_config_that_is_loaded_again_still_leaves_the_precision_to_the_gpus(load):

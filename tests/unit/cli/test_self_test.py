@@ -21,8 +21,8 @@ def test_auto_places_the_whole_run_on_the_gpus_of_the_machine(gpus, tmp_path):
     choose_settings(config, machine=Machine(256 * GIB, [24 * GIB] * gpus))
 
     check_values(config)
-    assert min(gpus, 2) <= gpus_needed(stage2(config)) <= gpus
-    assert config.learners_score
+    assert min(gpus, 2) <= gpus_needed(stage2(config.plan)) <= gpus
+    assert config.plan.learners_score
     assert needs_stage1(config)
     assert config.eval.enabled
 

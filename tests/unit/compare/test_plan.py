@@ -155,7 +155,12 @@ def test_wise_makes_a_point_of_every_alpha() -> None:
 def test_the_preset_of_baselines_makes_the_rows_that_its_comments_name() -> None:
     made = {one.row: one.config for one in plan(settings.load("baselines", []), RUN) if one.config}
     used = {
-        name: (config.uses_distillation, config.needs_teacher, config.uses_given_trajectories, config.keeps_answers)
+        name: (
+            config.plan.uses_distillation,
+            config.plan.needs_teacher,
+            config.plan.uses_given_trajectories,
+            config.keeps_answers,
+        )
         for name, config in made.items()
     }
     assert used == {

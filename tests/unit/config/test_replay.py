@@ -4,7 +4,6 @@ import pytest
 
 from raft_ray.compare.plan import plan
 from raft_ray.config import Method, Response, Target, settings
-from raft_ray.synthesis.catalogue import planned_streams
 
 BATCH = "learner.global_batch_size=6"
 ADDITIONS = ["distill.rehearsal.rows=1", "distill.rehearsal.max_drift=0.1", "distill.damping.rank=8"]
@@ -22,13 +21,13 @@ ADDITIONS = ["distill.rehearsal.rows=1", "distill.rehearsal.max_drift=0.1", "dis
 )
 def test_each_row_has_one_stored_reply_whose_kl_weighs_a_quarter(make):
     config = make()
-    table, replayed = planned_streams(config)
+    table, replayed = config.plan.streams
 
     assert (table.rows, table.response, table.cross_entropy) == (6, Response.none, 1.0)
     assert (replayed.rows, replayed.every, replayed.response) == (6, 1, Response.stored)
     assert (replayed.cross_entropy, replayed.kl, replayed.front_load) == (0.0, 0.25, 0.0)
     assert (config.target, config.distill.temperature, config.distill.rehearsal.max_drift) == (Target.gold, 1.0, None)
-    assert (config.needs_rollouts, config.trains_adapter) == (False, False)
+    assert (config.plan.needs_rollouts, config.plan.trains_adapter) == (False, False)
 
 
 def test_a_key_that_is_set_wins():

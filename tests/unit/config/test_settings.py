@@ -213,12 +213,12 @@ def test_a_baseline_beside_asft_is_what_its_name_says() -> None:
 
 def test_learners_are_the_teacher_of_methods_that_have_one() -> None:
     config = fine("teacher.place=learner", "learner.lora.rank=4", "run.baselines=[sft,opd]")
-    scores = {name: settings.for_method(config, name).learners_score for name in ("sft", "opd", "raft")}
+    scores = {name: settings.for_method(config, name).plan.learners_score for name in ("sft", "opd", "raft")}
     assert scores == {"sft": False, "opd": True, "raft": True}
     given = fine("distill.method=opd", "distill.off_policy=true", "teacher.place=learner", "learner.lora.rank=4")
-    assert (given.learners_score, given.uses_teachers) == (True, False)
+    assert (given.plan.learners_score, given.plan.uses_teachers) == (True, False)
     rehearses = ["distill.method=sft", "distill.rehearsal.rows=4", "learner.lora.rank=4", "teacher.place=learner"]
-    assert fine(*rehearses).learners_score
+    assert fine(*rehearses).plan.learners_score
     refused("run.baselines=[opd]", "run.overrides.opd.teacher.place=learner")
 
 

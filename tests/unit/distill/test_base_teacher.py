@@ -69,7 +69,7 @@ def test_targets_are_a_teacher_actors_bit_for_bit_whatever_the_adapter_has_learn
     student = trained_student(lora, dtype)
     rows, batches = two_rollout_batches()
     given = [(each.info, made) for made in batches for each in made]
-    scored = score_with_base(student, config(), EncodedRows(rows), given, lambda count: count)
+    scored = score_with_base(student, config().plan, EncodedRows(rows), given, lambda count: count)
     wanted = [target for made in batches for target in own_teacher(rows, made, dtype)]
     assert [info.sample_id.row for info, _ in scored] == list(range(7))
     assert all(same(sample, target) for (_, sample), target in zip(scored, wanted, strict=True))
@@ -85,7 +85,7 @@ def test_a_rank_scores_its_part_of_a_rollout_batch() -> None:
     rows, batches = two_rollout_batches()
     part = [batches[0][1], batches[0][3], batches[1][2]]
     given = [(each.info, batches[each.info.sample_id.row // 4]) for each in part]
-    scored = score_with_base(trained_student(), config(), EncodedRows(rows), given, lambda count: count)
+    scored = score_with_base(trained_student(), config().plan, EncodedRows(rows), given, lambda count: count)
     wanted = [*own_teacher(rows, part[:2]), *own_teacher(rows, part[2:])]
     assert all(same(sample, target) for (_, sample), target in zip(scored, wanted, strict=True))
 
@@ -95,7 +95,7 @@ def test_reference_dropout_hides_the_answer_of_its_share_of_rows_which_seed_and_
 
     def hidden(share: float, seed: int = 0, epoch: int = 0) -> set[int]:
         made = config(f"teacher.reference_dropout={share}", f"run.seed={seed}")
-        return {row for row in table if teacher_prompt(table, SampleId(epoch, row), made) == [1]}
+        return {row for row in table if teacher_prompt(table, SampleId(epoch, row), made.plan) == [1]}
 
     assert not hidden(0)
     assert hidden(0.3) == hidden(0.3)
@@ -108,7 +108,7 @@ def test_a_row_whose_reference_is_dropped_is_scored_on_the_students_prompt() -> 
     rows, batches = two_rollout_batches()
     given = [(each.info, batches[0]) for each in batches[0]]
     dropping = config("teacher.reference_dropout=0.9999")
-    scored = score_with_base(trained_student(), dropping, EncodedRows(rows), given, lambda count: count)
+    scored = score_with_base(trained_student(), dropping.plan, EncodedRows(rows), given, lambda count: count)
     plain = own_teacher([EncodedRow(row.row, row.prompt, row.answer, row.prompt) for row in rows], batches[0])
     for (_, sample), hidden, shown in zip(scored, plain, own_teacher(rows, batches[0]), strict=True):
         assert same(sample, hidden)
@@ -126,7 +126,7 @@ def test_scoring_leaves_the_training_as_it_is_and_holds_no_other_model() -> None
             given = [(each.info, made) for each in made]
             gc.collect()
             before = sum(issubclass(type(each), PreTrainedModel) for each in gc.get_objects())
-            score_with_base(student, config(), EncodedRows(rows), given, lambda count: count)
+            score_with_base(student, config().plan, EncodedRows(rows), given, lambda count: count)
             assert sum(issubclass(type(each), PreTrainedModel) for each in gc.get_objects()) == before
         learned = [parameter for parameter in student.parameters() if parameter.requires_grad]
         losses = student(batch)

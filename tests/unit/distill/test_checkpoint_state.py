@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 from actors.distill.checkpoint import TrainingState, place_steps, weights_only
 from raft_ray.config import settings
 from raft_ray.config.resume import model_settings
+from raft_ray.config.streams import Stream
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.step import random_state, set_random_state
-from raft_ray.distill.streams import Stream
 from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRow, rows_digest
 

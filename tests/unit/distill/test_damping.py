@@ -54,7 +54,7 @@ def test_layers_that_are_read_in_groups_get_the_same_bases(monkeypatch):
 def test_updates_stay_in_the_basis_and_merge_into_an_ordinary_model(lora_rank):
     config, model, plain = Config(), tiny_model(0), tiny_model(0)
     config.distill.damping.rank, config.learner.lora.rank = 4, lora_rank
-    add_damped_adapter(model, config)
+    add_damped_adapter(model, config.plan)
     bases = dict(damping.damped_bases(plain, list(damped_inputs(model)), PAIRS[:8], PAIRS[8:], 4))
     set_bases(model, bases)
     ids = torch.arange(20)[None]
@@ -115,7 +115,7 @@ def test_an_attention_sink_does_not_drown_the_small_directions_in_rounding(token
 def test_gradient_checkpointing_leaves_the_frozen_layers_out_of_the_backward_pass():
     config = Config()
     config.distill.damping.rank, config.learner.gradient_checkpointing = 4, True
-    model = as_trained(tiny_model(0), config, None).train()
+    model = as_trained(tiny_model(0), config.plan, None).train()
     output = model(ids := torch.arange(8)[None], labels=ids, output_hidden_states=True)
     output.loss.backward()
 

@@ -108,7 +108,7 @@ def test_the_advice_of_a_run_is_of_whole_steps_however_far_the_next_one_is() -> 
         metrics.learned(step, {"wait": 5.0, "forward_backward": 5.0, "total": 10.0})
         metrics.step_done({})
         metrics.now = lambda at=10.0 * (step + 1) + 9: at
-        said.append(metrics.advice(config))
+        said.append(metrics.advice(config.plan))
     assert said[0] is None
     assert "learners busy 50%" in said[1]
 
@@ -164,7 +164,7 @@ class Cluster:
 async def test_two_looks_for_room_at_once_start_no_more_than_fits(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster: Any = Cluster(2, monkeypatch)
     loops = Loops(5)
-    growth = Growth(settings.load("smoke"), loops, cluster, lambda _: None)
+    growth = Growth(settings.load("smoke").plan, loops, cluster, lambda _: None)
     await asyncio.gather(growth.to(5), growth.to(5))
     assert len(cluster) == 2
     # Learners begin anew while it is looked whether there is room for a third.
@@ -181,7 +181,7 @@ async def test_each_actor_starts_when_there_is_room_for_it_and_an_autoscaler_is_
 ) -> None:
     cluster: Any = Cluster(1, monkeypatch)
     loops = Loops(5)
-    growth = Growth(settings.load("smoke"), loops, cluster, lambda _: None)
+    growth = Growth(settings.load("smoke").plan, loops, cluster, lambda _: None)
     async with asyncio.timeout(60):
         await growth.to(6)
         await cluster.comes_to(1, asked=5)
@@ -235,7 +235,7 @@ def test_room_is_what_is_free_without_what_the_other_roles_need(
     nodes = available if isinstance(available, list) else [available]
     monkeypatch.setattr(slots_module, "available_resources_per_node", lambda: dict(enumerate(nodes)))
     monkeypatch.setattr(slots_module, "claimed", lambda by_others: (3.0, 1.0) if total["CPU"] == 11 else (0.0, 0.0))
-    assert free_slots(settings.load("raft", ["data.train=unused.jsonl", *keys]), have) == (room, reserved)
+    assert free_slots(settings.load("raft", ["data.train=unused.jsonl", *keys]).plan, have) == (room, reserved)
 
 
 def test_a_phase_of_a_step_takes_what_its_busiest_actor_worked() -> None:

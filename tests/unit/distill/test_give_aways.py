@@ -70,7 +70,7 @@ def test_only_the_papers_teacher_is_told_to_use_a_reference_and_may_cite_it(pres
     chat = models.load_chat(folder, config.model)
     table, _ = encode(config, folder, [Row(0, 1, [{"role": "user", "content": "Why?"}], "So.", ["So."])])
     with torch.no_grad():  # The actor turns gradients off for its process.
-        _, sample = TeacherActor(config, folder, table, "teacher", str(tmp_path)).score([trajectory(0, [11, 12])])
+        _, sample = TeacherActor(config.plan, folder, table, "teacher", str(tmp_path)).score([trajectory(0, [11, 12])])
     masked = sample.teacher_ids[np.isinf(sample.teacher_logprobs)]
 
     assert {chat.tokenizer.decode([token]).strip().lower() for token in masked} == ({"z"} if is_mended else set())

@@ -24,7 +24,7 @@ def claimed(monkeypatch, others_gib, *keys):
     for name in ("memory_allocated", "memory_reserved"):
         monkeypatch.setattr(torch.cuda, name, lambda _: WEIGHTS_AND_MASTERS)
     monkeypatch.setattr(torch.cuda, "set_per_process_memory_fraction", lambda share, _: shares.append(share))
-    room = gpu_room.gpu_room(config, "model", torch.device("cuda", 0))
+    room = gpu_room.gpu_room(config.plan, "model", torch.device("cuda", 0))
     return shares[0] * TOTAL / GIB, room / GIB
 
 

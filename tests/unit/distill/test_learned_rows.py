@@ -7,9 +7,9 @@ import pytest
 import torch
 from step_fixture import tiny_model
 
+from raft_ray.config.streams import Stream
 from raft_ray.distill.learned_rows import LearnedRows
 from raft_ray.distill.order import RowOrder
-from raft_ray.distill.streams import Stream
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.models.likelihood import log_likelihoods
 from raft_ray.models.prefix_tree import enable_prefix_trees, tree_depth

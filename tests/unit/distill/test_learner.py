@@ -20,7 +20,6 @@ from raft_ray.distill.step import StepLosses
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.synthesis.catalogue import planned_streams
 
 TABLE = {row: EncodedRow(row, [1, 2], [3, 4], [5]) for row in range(6)}
 TEACHER = np.zeros((2, 4), np.int32), np.zeros((2, 4), np.float16)
@@ -91,14 +90,14 @@ class Run:
             monkeypatch.setattr(torch.distributed, name, lambda *_, **__: None)
         monkeypatch.setattr(ray, "get", self._get)
         config = settings.load("smoke", ["data.train=train.jsonl", f"distill.method={method}", *keys])
-        table, *others = planned_streams(config)
+        table, *others = config.plan.streams
         order = RowOrder(rows=6, batch=2, epochs=self.epochs, seed=0, stream=table)
         for stream in others:  # The pipeline's stand-in gives no samples of them.
             order = order.with_stream(stream, 1)
-        self.sample = "a rollout batch" if config.learners_score else "a sample"
-        self.has_adapter, self.samples = config.learner.lora.rank > 0, config.uses_distillation
+        self.sample = "a rollout batch" if config.plan.learners_score else "a sample"
+        self.has_adapter, self.samples = config.learner.lora.rank > 0, config.plan.uses_distillation
         task: Any = SimpleNamespace(
-            config=config,
+            plan=config.plan,
             folder="model",
             table=[TABLE],
             pipeline=SimpleNamespace(**pipeline),
@@ -353,7 +352,7 @@ def run_rank(monkeypatch: pytest.MonkeyPatch, pipeline: Pipeline, ranks: int, er
     monkeypatch.setattr("ray.train.get_context", lambda: context)
     monkeypatch.setattr(ray, "get", lambda value, timeout: value)
     config = settings.load("smoke", ["data.train=train.jsonl"])
-    learner.train_loop({"task": SimpleNamespace(config=config, run_dir=str(Path("run")), pipeline=pipeline)})
+    learner.train_loop({"task": SimpleNamespace(plan=config.plan, run_dir=str(Path("run")), pipeline=pipeline)})
     return len(begun)
 
 

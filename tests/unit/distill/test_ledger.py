@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from raft_ray.config.streams import Stream
 from raft_ray.distill.ledger import Ledger
 from raft_ray.distill.order import RowOrder, SampleId
-from raft_ray.distill.streams import Stream
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
 from raft_ray.errors import RaftError
 

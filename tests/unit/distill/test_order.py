@@ -13,9 +13,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raft_ray.config import Response
+from raft_ray.config.streams import TABLE, Stream
 from raft_ray.distill.ledger import Ledger
 from raft_ray.distill.order import Capacity, RowOrder, SampleId, balanced_shards
-from raft_ray.distill.streams import TABLE, Stream
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo, given_trajectories, with_tokens
 from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRow, EncodedRows

@@ -18,7 +18,6 @@ from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import ActorLost, DataLost, StartFailed
 from raft_ray.config import DomainMetric, settings
 from raft_ray.distill.order import Phase, RowOrder
-from raft_ray.distill.streams import table_stream
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.validation import Question, ValidationSet
@@ -43,7 +42,7 @@ class Started(PipelineActor):
             return self.made[name]
 
         config = settings.load("raft", list(keys))
-        super().__init__(config, replace(ORDER, stream=table_stream(config)), str(folder), make)
+        super().__init__(config.plan, replace(ORDER, stream=config.plan.table), str(folder), make)
 
     async def begins(self, step: int = 0) -> None:
         table: Any = asyncio.get_running_loop().create_future()

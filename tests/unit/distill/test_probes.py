@@ -37,7 +37,7 @@ def test_rows_share_their_prompts_only_where_that_was_measured_to_be_right(
     table = EncodedRows([EncodedRow(0, [1, 2], [3], [])])
 
     def decide() -> tuple[bool, str | None]:
-        return probes.may_share_prompts(engine, config, table, lambda found: found)
+        return probes.may_share_prompts(engine, config.plan, table, lambda found: found)
 
     if message is not None:
         with pytest.raises(ModelError, match=message):
@@ -56,7 +56,7 @@ def test_sharing_is_measured_on_the_row_whose_response_may_end_furthest(monkeypa
     monkeypatch.setattr(
         probes, "sharing_error", lambda _, row, response, __: float(len(row.prompt) + len(response) > 110)
     )
-    assert probes.may_share_prompts(engine, config, table, lambda found: found)[0] is False
+    assert probes.may_share_prompts(engine, config.plan, table, lambda found: found)[0] is False
 
 
 @pytest.mark.parametrize(
@@ -76,11 +76,11 @@ def test_no_row_may_leave_a_window_by_its_positions_or_by_its_indices(
     config = settings.load("smoke", ["data.train=train.jsonl", "rollout.max_new_tokens=64"])
     table = EncodedRows([EncodedRow(0, [1] * 10, [2] * 90, []), EncodedRow(1, [1] * 60, [2] * 5, [])])
     monkeypatch.setattr(probes, "sharing_error", lambda _, row, more, __: len(row.prompt + row.answer + more) > indices)
-    assert probes.may_share_prompts(engine_of(**keys), config, table, float)[0] is may
+    assert probes.may_share_prompts(engine_of(**keys), config.plan, table, float)[0] is may
 
 
 def test_weights_that_training_has_changed_are_verified_again_and_again() -> None:
     config = settings.load("smoke")
 
-    assert probes.probed_versions(config) == 1
+    assert probes.probed_versions(config.plan) == 1
     assert [version for version in range(100) if probes.is_probed_later(config.sync, version)] == [8, 16, 32, 64]

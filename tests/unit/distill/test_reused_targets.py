@@ -31,7 +31,7 @@ def started(staleness=0, identity="tiny"):
     config, model, passes = Config(), tiny_model(0).eval(), []
     config.sync.max_staleness = staleness
     model.model.register_forward_hook(lambda *_: passes.append(1))
-    return ReusingTeacher(model, config, TABLE, identity), passes
+    return ReusingTeacher(model, config.plan, TABLE, identity), passes
 
 
 def said(row, response=None):
@@ -67,7 +67,7 @@ def test_off_policy_answers_are_scored_once_in_each_wording():
     table.add_wording(EncodedRow(0, [3, 9], ANSWER, [3, 9]))
     expected = score(model, [[3, 4], [3, 9]], [np.array(ANSWER)] * 2, top_k=512, tokens=99)
     model.model.register_forward_hook(lambda *_: passes.append(1))
-    teacher = ReusingTeacher(model, config, table, "tiny")
+    teacher = ReusingTeacher(model, config.plan, table, "tiny")
 
     for epoch in range(6):
         ((ids, _, _),) = teacher([Trajectory(SampleInfo(SampleId(epoch, 0), 0, 3, False, ""), np.array(ANSWER))])

@@ -12,11 +12,11 @@ from step_fixture import TEMPERATURE, rows_and_samples, tiny_model
 from torch import Tensor
 
 from raft_ray.config import Response
+from raft_ray.config.streams import TABLE, Stream
 from raft_ray.distill.balancers import Balancer, EmaBalancer
 from raft_ray.distill.losses import front_loaded, topk_kl
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.step import StepLosses, train_step
-from raft_ray.distill.streams import TABLE, Stream
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_streams, make_micro_batches
 from raft_ray.distill.teacher import forward_passes, score
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory

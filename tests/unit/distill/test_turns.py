@@ -53,13 +53,13 @@ def test_what_drift_is_measured_against_lies_in_host_memory(monkeypatch: pytest.
     to, engine = torch.Tensor.to, Engine("meta")
     monkeypatch.setattr(torch.Tensor, "to", moved)
     with LiveTensors(engine):
-        meter = DriftMeter(engine, config(), [([1, 2], [3, 4])])
+        meter = DriftMeter(engine, config().plan, [([1, 2], [3, 4])])
     assert {meter._hidden_nD.device, meter._base.weight.device} == {torch.device("cpu")}
 
 
 def test_the_best_weights_can_be_gathered_once_their_drift_is_measured() -> None:
     engine = Engine("cpu")
-    assert DriftMeter(engine, config(), [([1, 2], [3, 4])]).measure().kl == 0
+    assert DriftMeter(engine, config().plan, [([1, 2], [3, 4])]).measure().kl == 0
     assert not engine.in_flight
 
 
@@ -178,7 +178,7 @@ def test_learners_leave_the_device_and_go_on_as_if_they_had_not(
         engine.optimizer.ipg_buckets = {torch.float32: bucket}
         part = model[0].weight.ds_tensor = torch.ones(2)
         model[0].weight.quant_state = scales
-        turns = LearnerTurns(config(f"rollout.sleep_mode={str(takes_turns).lower()}"), 0, passed.append)
+        turns = LearnerTurns(config(f"rollout.sleep_mode={str(takes_turns).lower()}").plan, 0, passed.append)
         for _ in range(3):
             with turns.of_engines(engine, Phase.sampling):
                 held = [*model.parameters(), *model.buffers(), bucket.buffer, part, scales.absmax]
@@ -198,7 +198,7 @@ def test_frozen_weights_are_copied_to_the_host_once(monkeypatch):
     model = torch.nn.Linear(8, 2)
     weight = model.weight.requires_grad_(False).clone()
     engine = SimpleNamespace(module=model, optimizer=torch.optim.SGD([model.bias]))
-    turns = LearnerTurns(config("rollout.sleep_mode=true"), 0, lambda _: None)
+    turns = LearnerTurns(config("rollout.sleep_mode=true").plan, 0, lambda _: None)
     copied, empty_like = [], torch.empty_like
     monkeypatch.setattr(torch, "empty_like", lambda piece, **how: copied.append(len(piece)) or empty_like(piece, **how))
 

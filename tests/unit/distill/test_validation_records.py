@@ -34,7 +34,7 @@ def config(*keys: str) -> Config:
 
 def validation(config: Config, folder: Path) -> Validation:
     records: Any = SimpleNamespace(add_evaluation=lambda line: append_lines(folder / "evaluations.jsonl", [line]))
-    made = Validation(config, folder, records, 40)
+    made = Validation(config.plan, folder, records, 40)
     made.questions = ASKED
     made.begin()
     return made

@@ -30,7 +30,7 @@ def test_the_base_is_published_once_as_it_was_and_each_version_holds_the_adapter
     plain, model = tiny_model(0), tiny_model(0)
     settings = config(rank=16)
     add_adapter(model, settings.learner.lora, seed=0)
-    publisher = Publisher(settings, model, 0, hold=lambda version: {})
+    publisher = Publisher(settings.plan, model, 0, hold=lambda version: {})
     first = publisher.offer(0)
     drawn = torch.Generator().manual_seed(1)
     written = {
@@ -66,6 +66,6 @@ def test_the_largest_rank_is_vllms() -> None:
 
 def test_methods_without_engines_publish_whole_weights() -> None:
     made = config(rank=4)
-    assert made.swaps_adapters
+    assert made.plan.swaps_adapters
     made.distill.method, made.distill.rehearsal = made.distill.method.sft, RehearsalConfig(rows=0)
-    assert not made.swaps_adapters
+    assert not made.plan.swaps_adapters

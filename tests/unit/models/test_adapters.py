@@ -99,7 +99,7 @@ def test_an_adapter_is_in_the_decoder_alone() -> None:
 def test_without_an_adapter_all_that_makes_logits_of_text_is_trained_and_no_tower(name: str) -> None:
     model = make_model(name)
     Head.of(model).logits(last_hidden(model, torch.arange(16)[None])[0]).sum().backward()
-    as_trained(model, Config(), None)
+    as_trained(model, Config().plan, None)
     assert {key for key, each in model.named_parameters() if each.requires_grad} == {
         key for key, each in model.named_parameters() if each.grad is not None
     }
@@ -202,7 +202,7 @@ def test_dropout_is_of_the_adapter_and_of_training_alone() -> None:
     torch.manual_seed(0)
     assert torch.equal(first, student(batch))
     student.eval()
-    assert torch.equal(student(batch), student(batch))
+    assert torch.equal(student(batch), student(batch.plan))
 
 
 @pytest.mark.parametrize(

@@ -81,7 +81,7 @@ def test_a_merged_model_computes_what_peft_makes_of_base_and_adapter_and_a_stude
     assert torch.allclose(ours, unmerged, rtol=1e-4, atol=1e-4)
     assert not torch.allclose(ours, before, atol=1e-2)
     # The student begins as its teacher, and as each engine: bit for bit.
-    student, parameters = load_student(config, name), dict(whole.named_parameters())
+    student, parameters = load_student(config.plan, name), dict(whole.named_parameters())
     for key, tensor in full_tensors(student, 0):
         assert torch.equal(tensor, parameters[key]), key
     # What is written beside the model is the adapter, bit for bit, on its own base.
@@ -202,7 +202,7 @@ def test_in_half_precision_a_student_with_an_adapter_of_a_run_begins_as_its_teac
     config = config_of(half, adapter, rank=4)
     config.model.dtype = Dtype.bfloat16
     name = models.source(config.model)
-    student, teacher = load_student(config, name), models.load_model(name, config.model)
+    student, teacher = load_student(config.plan, name), models.load_model(name, config.model)
     teachers = dict(teacher.named_parameters())
     assert all(torch.equal(tensor, teachers[key]) for key, tensor in full_tensors(student, 0))
 
@@ -211,7 +211,7 @@ def test_without_a_rank_the_merged_weights_are_trained(adapter: Path, tiny_model
     config = config_of(tiny_model, adapter)
     name = models.source(config.model)
     models.check_adapter(name, config)
-    student, merged = load_student(config, name), models.load_model(name, config.model)
+    student, merged = load_student(config.plan, name), models.load_model(name, config.model)
     assert all(parameter.requires_grad for parameter in student.parameters())
     assert all(torch.equal(a, b) for a, b in zip(student.parameters(), merged.parameters(), strict=True))
 
@@ -237,7 +237,7 @@ def test_keys_that_contradict_the_adapter_are_refused_with_both(
         models.check_adapter(models.source(config.model), config)
     assert "\n" not in str(refused.value)
     with pytest.raises(ModelError, match=f"^{message}"):
-        load_student(config, models.source(config.model))
+        load_student(config.plan, models.source(config.model))
 
 
 def test_keys_that_agree_pass_and_dora_needs_whole_weights(adapter: Path, tiny_model: Path, tmp_path: Path) -> None:
@@ -248,7 +248,7 @@ def test_keys_that_agree_pass_and_dora_needs_whole_weights(adapter: Path, tiny_m
         told = models.check_adapter(models.source(config.model), config)
         assert "r=4, lora_alpha=6, target_modules=['down_proj', 'q_proj', 'v_proj'], use_rslora=False" in told
         assert f"lora_dropout={trained}" in told
-        dropped = {m.p for m in load_student(config, models.source(config.model)).modules() if hasattr(m, "p")}
+        dropped = {m.p for m in load_student(config.plan, models.source(config.model)).modules() if hasattr(m, "p")}
         assert dropped == {trained}
     dora = config_of(tiny_model, save_adapter(tiny_model, tmp_path / "dora", use_dora=True), rank=4)
     dora.learner.zero_stage = 3

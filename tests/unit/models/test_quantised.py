@@ -62,8 +62,8 @@ def test_a_model_that_would_take_codes_for_weights_is_refused(tmp_path: Path, mo
     # Its router multiplies by the weight of a linear layer that it never calls.
     monkeypatch.setitem(CONFIGS, "longcat", lambda: hf.LongcatFlashConfig(**shape))
     folder = str(write_model("longcat", tmp_path))
-    student_engine.load_student(settings.load("smoke", KEYS), folder)
+    student_engine.load_student(settings.load("smoke", KEYS).plan, folder)
     for base in ("4bit", "8bit"):
         config = settings.load("smoke", [*KEYS, f"learner.lora.base={base}"])
         with pytest.raises(ModelError, match=r"^learner\.lora\.base: Longcat.* reads .*set learner\.lora\.base=full"):
-            student_engine.load_student(config, folder)
+            student_engine.load_student(config.plan, folder)

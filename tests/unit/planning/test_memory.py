@@ -212,11 +212,11 @@ def test_attention_by_the_models_own_code_keeps_every_score(tmp_path: Path) -> N
 )
 def test_graphs_of_a_whole_step_are_counted_where_they_are_kept(keys: tuple[str, ...], rows: int) -> None:
     run = config("learner.graphs=keep_graph", "learner.max_tokens_per_microbatch=200", *keys)
-    assert memory.microbatch_tokens(run, 100) == 100 * rows
+    assert memory.microbatch_tokens(run.plan, 100) == 100 * rows
 
 
 def test_a_teacher_never_has_the_logits_of_all_its_tokens(big: str) -> None:
-    model = memory.student(config(), big)
+    model = memory.student(config().plan, big)
     assert scoring_bytes(model, 4096, length=512, top_k=512) < 4096 * QWEN_3B["vocab_size"] * 2
 
 
@@ -317,7 +317,7 @@ def test_the_presets_of_a_gpu_fit_it(
     plan = make_plan(run, folder, folder, machine)
 
     gpu, _ = plan.devices
-    roles = ["learner rank", "rollout engine", *([] if run.learners_score else ["teacher"])]
+    roles = ["learner rank", "rollout engine", *([] if run.plan.learners_score else ["teacher"])]
     assert [need.role for need in gpu.needs] == roles
     assert gpu.sum() < 0.96 * size
     if run.learner.graphs is Graphs.two_pass:
@@ -421,7 +421,7 @@ def test_the_most_tokens_that_fit_do_fit_and_more_do_not(few: str) -> None:
 def test_a_large_pass_is_planned_as_it_is_measured(few: str, length: int) -> None:
     run = config("learner.lora.rank=4", f"model.context={length}", "data.max_prompt=1024", "teacher.tokens=65536")
     needs = {need.role: need for need in make_plan(run, few, few, Machine(GIB)).devices[0].needs}
-    measured = scoring_bytes(memory.student(config(), few), 65536, length=length, top_k=run.distill.top_k)
+    measured = scoring_bytes(memory.student(config().plan, few), 65536, length=length, top_k=run.distill.top_k)
     assert needs["teacher"].activations == pytest.approx(measured, rel=0.01)
 
 
@@ -442,7 +442,7 @@ def test_an_engine_that_no_training_needs_is_refused_before_the_training(big: st
 
 def test_graphs_are_kept_as_far_as_the_machine_has_room(tiny_model):
     run, folder = settings.load("smoke", ["learner.graphs=auto"]), str(tiny_model)
-    small, large = (plan_graph_room(run, folder, folder, Machine(size * GIB)) for size in (3, 300))
+    small, large = (plan_graph_room(run.plan, folder, folder, Machine(size * GIB)) for size in (3, 300))
 
     assert small.holds([4096] * 2)
     assert not small.holds([4096] * 200)

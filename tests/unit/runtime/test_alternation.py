@@ -20,4 +20,4 @@ def test_an_engine_alternates_with_the_learner_whose_gpu_it_shares(monkeypatch, 
     monkeypatch.setattr(cluster.ray, "is_initialized", lambda: True)
     monkeypatch.setattr(cluster, "is_local", lambda: True)
 
-    assert cluster.samples_in_bursts(settings.load("single_gpu", ["sync.max_staleness=7", *keys])) == alternates
+    assert cluster.samples_in_bursts(settings.load("single_gpu", ["sync.max_staleness=7", *keys]).plan) == alternates

@@ -59,6 +59,6 @@ def test_the_cuda_driver_is_asked_whether_a_fork_is_safe(monkeypatch, answer, is
 
 def test_beside_gpus_only_a_role_with_a_model_on_the_cpu_starts_by_itself():
     config = settings.load("smoke", ["teacher.num_gpus=1"])
-    options = role_options(config, "learner"), role_options(config, "teacher"), no_cpu_options()
+    options = role_options(config.plan, "learner"), role_options(config.plan, "teacher"), no_cpu_options()
 
     assert [_has_model_on_cpu(each["runtime_env"]["env_vars"]) for each in options] == [True, False, False]

@@ -16,7 +16,7 @@ def test_time_limits_grow_above_eight_gib_and_still_name_their_key():
     limit = timeout_of(Config(), "sync")
     assert for_bytes(limit, GIB) == 300
     assert waited(for_bytes(limit, 16 * GIB)) == "600 s; if it is slow, raise sync.timeout"
-    assert LearnerTask.checkpoint_grace.fget(SimpleNamespace(config=Config(), checkpoint_bytes=40 * GIB)) == 600
+    assert LearnerTask.checkpoint_grace.fget(SimpleNamespace(plan=Config().plan, checkpoint_bytes=40 * GIB)) == 600
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ def test_time_limits_grow_above_eight_gib_and_still_name_their_key():
     [("sync.backend=auto", 2), ("sync.backend=nccl", 1), ("sync.adapter=hot", 1), ("distill.method=sft", 0)],
 )
 def test_the_plan_counts_the_versions_that_the_store_holds(key, versions):
-    assert stored_weight_bytes(settings.load("cluster", [key]), parameters=100) == versions * 200
+    assert stored_weight_bytes(settings.load("cluster", [key]).plan, parameters=100) == versions * 200
 
 
 @pytest.mark.parametrize(

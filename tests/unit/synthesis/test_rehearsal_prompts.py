@@ -278,5 +278,5 @@ def test_a_baseline_rehearses_only_where_it_is_said() -> None:
     said = config("distill.rehearsal.weight=3", "run.overrides={sft: {distill: {rehearsal: {rows: 1}}}}")
     rehearsal = settings.for_method(said, "sft").distill.rehearsal
     assert (rehearsal.rows, rehearsal.weight) == (1, 3)
-    assert settings.for_method(said, "sft").needs_teacher
-    assert not settings.for_method(said, "sft").uses_distillation
+    assert settings.for_method(said, "sft").plan.needs_teacher
+    assert not settings.for_method(said, "sft").plan.uses_distillation

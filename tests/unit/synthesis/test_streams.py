@@ -13,11 +13,11 @@ from actors.runtime.progress import Bars
 from actors.training_rows import encode_rows_and_texts
 from raft_ray.checks import check
 from raft_ray.config import Response, settings
-from raft_ray.distill.streams import Stream
+from raft_ray.config.streams import Stream
 from raft_ray.errors import ConfigError, DataError, RaftError
 from raft_ray.report.written_samples import written_samples
 from raft_ray.storage.json_files import write_lines
-from raft_ray.synthesis.catalogue import encode_stream, planned_streams, training_streams
+from raft_ray.synthesis.catalogue import encode_stream, training_streams
 from raft_ray.synthesis.example_lines import encode_example
 from raft_ray.synthesis.interface import store_texts
 from raft_ray.synthesis.own_streams import own_sources
@@ -102,11 +102,11 @@ def test_streams_from_outside_share_a_pool_and_one_without_lines_is_off(tiny_mod
 )
 def test_the_teacher_and_the_rollouts_start_if_an_own_stream_needs_them(loss, response, roles):
     config = settings.load("sft", [f"distill.streams.metrics={{examples: 'own_stream:greetings', {loss}}}"])
-    _, own = planned_streams(config)
+    _, own = config.plan.streams
 
     assert (own.name, own.response, own.teaches) == ("own_metrics", response, response is Response.none)
-    assert (config.needs_teacher, config.needs_rollouts) == roles
-    assert (config.longest_rollout == 300) == config.needs_rollouts
+    assert (config.plan.needs_teacher, config.plan.needs_rollouts) == roles
+    assert (config.plan.longest_rollout == 300) == config.plan.needs_rollouts
     assert not settings.for_method(config, "raft").distill.streams
 
 
