@@ -22,7 +22,7 @@ from actors.distill.storage import locate
 from actors.distill.trackers import track_evaluations
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.new_wordings import with_new_wordings, with_stored_wordings
-from actors.evaluate.results import check_inputs, has_frames, measured_before, write_evaluation
+from actors.evaluate.results import check_inputs, measured_before, write_evaluation
 from actors.question_stage import write_questions
 from actors.run import refined_rows
 from actors.run_context import running
@@ -52,6 +52,7 @@ from raft_ray.compare.plan import (
     plan,
     same_trainings,
 )
+from raft_ray.compat.old_evaluations import has_frames
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.config.resume import check_same_run

@@ -14,7 +14,7 @@ from typing import Any
 from matplotlib.figure import Figure
 from matplotlib.ticker import PercentFormatter
 
-from raft_ray.evaluate.ifeval import KINDS, joined
+from raft_ray.evaluate.ifeval import KINDS, merge_tallies
 from raft_ray.report.inputs import at
 from raft_ray.report.words import method_label
 
@@ -73,7 +73,7 @@ def chart(domains: dict[str, Trainings], rows: dict[str, str]) -> Figure:
 
 
 def _kinds(panel: Any, domains: dict[str, Trainings], rows: dict[str, str]) -> None:
-    pooled = [joined([one["ifeval_kinds"] for found in domains.values() for one in found[row]]) for row in rows]
+    pooled = [merge_tallies([one["ifeval_kinds"] for found in domains.values() for one in found[row]]) for row in rows]
     kinds = sorted(pooled[0], key=lambda kind: -pooled[0][kind]["share"])
     shares = [[counts[kind]["share"] for kind in kinds] for counts in pooled]
     gains = [[own - base for own, base in zip(line, shares[0], strict=True)] for line in shares]

@@ -17,7 +17,6 @@ unpickled that was not sealed. A rank that dies in between takes the group with 
 import contextlib
 import logging
 import os
-import pickle
 import shutil
 import sys
 import tempfile
@@ -37,6 +36,7 @@ from actors.distill.storage import Storage, locate, read_key
 from actors.distill.tensor_files import TensorFiles
 from actors.runtime.cluster import here
 from actors.runtime.remote import Hung, for_bytes, timeout_of, waited
+from raft_ray.compat import old_pickles
 from raft_ray.config import Config, Optimizer
 from raft_ray.config.resume import changes
 from raft_ray.distill.order import RowOrder
@@ -400,13 +400,13 @@ def weights_only() -> Iterator[None]:
     from deepspeed.runtime.zero.config import ZeroStageEnum
     from deepspeed.utils.tensor_fragment import fragment_address
 
-    def zero_stage(enum: Any, name: str) -> Any:
-        """Stands in for `getattr`, by which Python 3.11.2 pickled the ZeRO stage into checkpoints of format 1."""
-        if enum is not ZeroStageEnum:
-            raise pickle.UnpicklingError("a checkpoint may not call getattr")
-        return ZeroStageEnum[name]
-
-    own: list[Any] = [DynamicLossScaler, LossScaler, ZeroStageEnum, fragment_address, (zero_stage, "builtins.getattr")]
+    own: list[Any] = [
+        DynamicLossScaler,
+        LossScaler,
+        ZeroStageEnum,
+        fragment_address,
+        old_pickles.stage_reader(ZeroStageEnum),
+    ]
     forced = {"TORCH_FORCE_WEIGHTS_ONLY_LOAD": "1", "TORCH_FORCE_NO_WEIGHTS_ONLY_LOAD": "0"}
     with patch.dict(os.environ, forced), torch.serialization.safe_globals(own):
         yield

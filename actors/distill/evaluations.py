@@ -8,7 +8,7 @@
 
 Who waits for whom: no rollout is dispatched while parts are open, and the learners publish nothing before the decision.
 So all answers are of version v, and rollouts are what they would be without. A part whose actor dies is asked again.
-If too many of the domain's answers are cut off, those are asked again with more room, which later versions get too.
+The probes decide what is asked, and are opaque here.
 
 Version 0, the original model, comes first: its answers to general prompts, on which drift is measured, lie in
 `evaluations_base.json`. Evaluations before version v are on record when the checkpoint of step v is written; its own is
@@ -21,9 +21,7 @@ import json
 import math
 import shutil
 import time
-from collections import deque
-from dataclasses import dataclass, replace
-from itertools import batched
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -40,18 +38,15 @@ from raft_ray.distill.selection import (
     stops,
 )
 from raft_ray.errors import RaftError, ResumeError
-from raft_ray.generation.requests import VALIDATION_BATCH_SIZE
-from raft_ray.generation.token_limits import MAX_RAISES, next_limit
 from raft_ray.runs.records import EVALUATIONS, RunRecords, read_evaluations
 from raft_ray.runs.trained import Trained, read_trained
-from raft_ray.runs.training_inputs import validation_inputs
 from raft_ray.storage.files import write_whole, writing
 from raft_ray.storage.hashing import joint_hash
 from raft_ray.storage.json_files import read_json
 
 if TYPE_CHECKING:
-    from raft_ray.evaluate.answers import Answer
-    from raft_ray.evaluate.validation import Question, ValidationSet
+    from raft_ray.evaluate.probing import ProbeBatch
+    from raft_ray.evaluate.validation import ValidationSet
     from raft_ray.models.head import Pair
     from raft_ray.models.output_measures import Drift
 
@@ -62,12 +57,11 @@ BEST = "best"
 
 @dataclass(frozen=True)
 class ValidationBatch:
-    """A batch of validation questions that one rollout actor answers with the weights of a given training step."""
+    """A batch of the probes' work that one rollout actor does with the weights of a given training step."""
 
     step: int
     """The weight version to evaluate, in optimizer steps."""
-    questions: dict[int, Question]
-    """The questions by index in the validation set, with token limits reduced to fit the context."""
+    work: ProbeBatch
 
 
 @dataclass(frozen=True)
@@ -83,7 +77,7 @@ class Decision:
 
 
 class ValidationRound:
-    """Tracks the pending questions and the answers while one step's weights are evaluated during training.
+    """Hands out the batches with which one step's weights are evaluated during training.
 
     Args:
         least_limit: the token limit of the domain's answers that earlier versions have needed.
@@ -91,49 +85,14 @@ class ValidationRound:
 
     def __init__(self, version: int, asked: ValidationSet, least_limit: int = 0) -> None:
         self.version, self.asked, self.begun = version, asked, time.perf_counter()
-        self.answers: dict[int, Answer] = {}
-        self._domain = [index for index, one in enumerate(asked.questions) if one.kind == "domain"]
-        self._first_limit = max((asked.questions[index].limit for index in self._domain), default=0)
-        self.domain_limit = max(self._first_limit, least_limit)
-        self._open = deque(map(self._batch, asked.parts()))
-        self.total = sum(len(part.questions) for part in self._open)
-        self.most_left = self.total + MAX_RAISES * len(self._domain)
-        """An upper bound of the answers yet to come, which falls with every batch that is answered."""
-
-    def _batch(self, indices: list[int]) -> ValidationBatch:
-        questions = {index: self.asked.questions[index] for index in indices}
-        return ValidationBatch(self.version, {i: replace(one, limit=self._limit(one)) for i, one in questions.items()})
-
-    def _limit(self, question: Question) -> int:
-        wanted = self.domain_limit if question.kind == "domain" else question.limit
-        return min(wanted, self.asked.context - len(question.prompt))
+        self.run = asked.begin(least_limit)
 
     def take(self) -> ValidationBatch | None:
-        return self._open.popleft() if self._open else None
-
-    def returned(self, part: ValidationBatch) -> None:
-        """Requeues a batch of questions whose actor was lost."""
-        self._open.appendleft(part)
-
-    def answered(self, part: ValidationBatch, answers: list[Answer]) -> None:
-        self.answers |= zip(part.questions, answers, strict=True)
-        self.most_left -= len(answers)
-        if self.complete:
-            self._ask_with_more_room()
-
-    def _ask_with_more_room(self) -> None:
-        """Raises the domain's token limit if needed, and requeues the cut answers that gain room by it."""
-        questions = self.asked.questions
-        cut = {i: self._limit(questions[i]) for i in self._domain if i in self.answers and self.answers[i].truncated}
-        self.domain_limit = next_limit(self.domain_limit, self._first_limit, len(cut), len(self._domain))
-        again = [index for index, limit in cut.items() if self._limit(questions[index]) > limit]
-        for index in again:
-            del self.answers[index]
-        self._open += (self._batch(list(part)) for part in batched(again, VALIDATION_BATCH_SIZE, strict=False))
+        return ValidationBatch(self.version, work) if (work := self.run.take()) else None
 
     @property
     def complete(self) -> bool:
-        return len(self.answers) == self.total
+        return self.run.scores is not None
 
 
 class Validation:
@@ -168,10 +127,10 @@ class Validation:
         return self.going
 
     def unanswered(self, version: int) -> float:
-        """Returns the most answers that `version` may yet have to write; infinite before its evaluation begins."""
+        """Returns a number that falls with each batch of the evaluation of `version`, from infinity to 0 at its end."""
         if version in self.lines or (self.going and self.going.complete):
             return 0
-        return self.going.most_left if self.going else math.inf
+        return 1 / (1 + self.going.run.calls) if self.going else math.inf
 
     def base_pairs(self) -> list[Pair] | None:
         """Returns the original model's (prompt ids, response ids) on general prompts, or None before it has
@@ -179,7 +138,7 @@ class Validation:
         file = self._run_dir / BASE
         if (going := self.going) is None or going.version != 0 or not going.complete:
             return [(prompt, response) for prompt, response in read_json(file)["answers"]] if file.exists() else None
-        if not (pairs := going.asked.general_pairs(going.answers)):
+        if not (pairs := going.asked.general_pairs(going.run)):
             raise RaftError("eval.general: the original model answers none of its prompts; name others")
         write_whole(file, json.dumps({"questions": _questions_hash(going.asked), "answers": pairs}))
         return pairs
@@ -188,11 +147,9 @@ class Validation:
         """Scores the completed evaluation and appends it to the run's records."""
         assert self.going is not None
         going, self.going = self.going, None
-        seconds, found = time.perf_counter() - going.begun, going.asked.measure(going.answers)
+        seconds, found = time.perf_counter() - going.begun, going.asked.figures(going.run)
         if loss is not None:
             found["loss"] = loss
-        else:
-            found["token_limit"] = going.domain_limit
         line = evaluation_line(going.version, found, drift, self.lines.get(0), seconds=seconds)
         self._records.add_evaluation(line)
         self.lines[going.version] = line
@@ -227,7 +184,7 @@ class Validation:
         going = self.going
         return {
             "evaluation": self.lines[max(self.lines)] if self.lines else None,
-            "evaluating": {"step": going.version, "done": len(going.answers), "total": going.total} if going else None,
+            "evaluating": {"step": going.version, "done": going.run.done, "total": going.run.total} if going else None,
         }
 
     def prune(self, version: int, checkpoints: list[int]) -> None:
@@ -301,7 +258,7 @@ def best_model(run_dir: Path, step: int) -> Path:
 
 
 def _questions_hash(asked: ValidationSet) -> str:
-    return joint_hash(validation_inputs(asked))[:16]
+    return joint_hash(asked.inputs)[:16]
 
 
 def _folder(run_dir: Path, step: int) -> str:

@@ -253,18 +253,20 @@ class Flow:
 
     async def _evaluate(self, actor: ActorState, part: ValidationBatch) -> None:
         """Has a rollout actor answer a batch of validation questions, and records the answers."""
-        longest, count = max(each.limit for each in part.questions.values()), len(part.questions)
+        longest, count = part.work.longest, max(1, len(part.work.questions))
         kind, most = f"answer {longest}", self._rollouts.timeout * max(1, longest / self._plan.rollout.max_new_tokens)
         with self._metrics.doing(actor, Activity.EVALUATING, part.step) as clock:
-            limit = self._limits.of(kind, most, count)
+            limit = self._limits.of(kind, most, count) if part.work.questions else most
             call = actor.handle.answer.remote(part)
-            answers = await within(call, limit, actor.who, f"answering an evaluation of version {part.step}")
-            written = max(1, *(len(answer.token_ids) for answer in answers))
-            self._limits.took(kind, clock() * longest / written, count)
+            result = await within(call, limit, actor.who, f"answering an evaluation of version {part.step}")
+            if result.answers:
+                written = max(1, *(len(answer.token_ids) for answer in result.answers.values()))
+                self._limits.took(kind, clock() * longest / written, count)
         if self.evaluation is not None:
-            self.evaluation.answered(part, answers)
+            self.evaluation.run.finished(result)
             if self.evaluation.complete:
                 self.evaluation = None
+            self._dispatch()  # A further round has work for the idle actors.
         self.loops.notify()
 
     async def _teach(self, actor: ActorState) -> None:
@@ -426,7 +428,7 @@ class Flow:
             return
         if isinstance(batch, ValidationBatch):
             if self.evaluation is not None:
-                self.evaluation.returned(batch)
+                self.evaluation.run.returned(batch.work)
         elif died is not None:
             self.last_loss = str(died)
             for row in self.ledger.failed(batch):

@@ -22,7 +22,7 @@ from raft_ray.errors import ModelError
 from raft_ray.models.architectures import attention_window
 from raft_ray.models.head import Head, Pair, response_hidden
 from raft_ray.models.output_measures import Drift, drift_between, mean_answer_loss
-from raft_ray.models.probe import PROBE_TOKENS, Probe, model_logprobs, shortened
+from raft_ray.models.probe import PROBE_TOKENS, LogprobCheck, model_logprobs, shortened
 from raft_ray.models.prompts import EncodedRows
 
 # Keyed by whether the model uses half precision. Each is several times the rounding error.
@@ -102,7 +102,7 @@ def is_probed_later(config: SyncConfig, version: int) -> bool:
     return version >= FIRST_LATER_PROBE and version.bit_count() == 1 and not config.in_flight
 
 
-def make_probe(engine: Any, config: ModelConfig, folder: str, table: EncodedRows) -> Probe:
+def make_probe(engine: Any, config: ModelConfig, folder: str, table: EncodedRows) -> LogprobCheck:
     """Computes the student's log-probabilities on one row, which vLLM engines with the same weights must reproduce."""
     row = table.nearest(PROBE_TOKENS)
     # The engine must have room for a token after it.
@@ -111,7 +111,7 @@ def make_probe(engine: Any, config: ModelConfig, folder: str, table: EncodedRows
     with evaluating(engine):
         logprobs = engine(lambda student: model_logprobs(student.model, prompt, answer))
     engine.empty_partition_cache()  # As after `DriftMeter`'s passes: the weights are gathered next.
-    return Probe(prompt, answer, logprobs, config.dtype)
+    return LogprobCheck(prompt, answer, logprobs, config.dtype)
 
 
 @contextmanager

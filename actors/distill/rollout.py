@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from actors.distill.evaluations import ValidationBatch
+from actors.engine.completions import Completer
 from actors.engine.vllm_engine import Engine
 from actors.engine.weight_sync import WeightReceiver
 from actors.runtime.cluster import here, log_to_file
@@ -28,7 +29,7 @@ from raft_ray.models.prompts import EncodedRows, row_in_epoch
 from raft_ray.system.announce import announce
 
 if TYPE_CHECKING:
-    from raft_ray.evaluate.answers import Answer
+    from raft_ray.evaluate.probing import BatchResult
 
 
 class RolloutActor(WeightReceiver):
@@ -46,7 +47,7 @@ class RolloutActor(WeightReceiver):
         """The token limit of each stream's responses, which is 0 if they are not sampled."""
         self._one = threading.Lock()
         """Serialises batches, so that one abandoned by restarted learners ends before the next begins."""
-        context = models.model_context(folder, plan.model)
+        self._context = models.model_context(folder, plan.model)
         frozen = None
         if plan.sends_factors:
             from actors.engine.factors import FrozenWeights
@@ -56,7 +57,7 @@ class RolloutActor(WeightReceiver):
             folder,
             plan.model,
             plan.rollout,
-            context=context,
+            context=self._context,
             weight_sync=plan.sync.backend,
             adapter=plan.learner.lora if plan.swaps_adapters else None,
             in_flight=plan.sync.in_flight,
@@ -74,19 +75,18 @@ class RolloutActor(WeightReceiver):
         """The model's chat format, loaded lazily because only evaluations need a tokenizer here."""
         return models.load_chat(self._folder, self._plan.model)
 
-    def answer(self, part: ValidationBatch) -> list[Answer]:
-        """Answers a batch of validation questions with greedy decoding, and marks each answer as correct or not.
+    def answer(self, part: ValidationBatch) -> BatchResult:
+        """Does a batch of the validation's work, which answers and grades questions or scores the answers.
 
         Raises `RaftError` if the actor's weights are not those of the step that is to be evaluated.
         """
         with self._one:
             if (version := self.held()) != part.step:
                 raise RaftError(f"{self.name} holds version {version}; version {part.step} is to be evaluated")
-            announce(self.name, "evaluating", version)
-            asked = part.questions.values()
-            limits = [each.limit for each in asked]
-            completions = self._engine.generate([each.prompt for each in asked], max_new_tokens=limits, temperature=0.0)
-        return [one.graded(self._chat.text(each.token_ids), each) for one, each in zip(asked, completions, strict=True)]
+            if part.work.questions:
+                announce(self.name, "evaluating", version)
+            generate = Completer(self._engine, self._chat, self._context, own_seeds=False)
+            return part.work.run(generate, self._chat, self._context)
 
     def generate(self, batch: RolloutBatch) -> tuple[list[SampleInfo], list[Trajectory]]:
         """Samples a rollout batch, and returns the samples' metadata for the pipeline and the trajectories.

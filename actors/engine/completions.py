@@ -6,8 +6,8 @@ from typing import Unpack
 
 from actors.engine.vllm_engine import Engine
 from raft_ray.generation.requests import Completion, Request, Sampling, request_seed
+from raft_ray.generation.user_openings import FIRST_TOP_K, first_tokens
 from raft_ray.models.chat import Chat
-from raft_ray.synthesis.rehearsal import FIRST_TOP_K, first_tokens
 
 
 @dataclass(frozen=True)

@@ -35,7 +35,7 @@ from actors.engine.weights import Checksum, full_tensors
 from actors.runtime.daemon_calls import call_in_daemon
 from actors.runtime.remote import Hung, failure, for_bytes, timeout_of, waited
 from raft_ray.config import SyncBackend, TrainingPlan
-from raft_ray.models.probe import Probe
+from raft_ray.models.probe import LogprobCheck
 from raft_ray.planning.learner_memory import PACKED_BYTES
 
 
@@ -88,7 +88,7 @@ class WeightPush(WeightSource):
             raise
         return self._checksum.value(), sum(self.sizes())
 
-    def compare(self, probe: Probe) -> None:
+    def compare(self, probe: LogprobCheck) -> None:
         """Has the rollout actors, which are still held, reproduce `probe`. Raises `RaftError` on rank 0."""
         self._call(f"checking version {self.version}", lambda _, actor: actor.compare.remote(probe))
 

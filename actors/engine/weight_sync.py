@@ -31,7 +31,7 @@ from actors.runtime.cluster import here
 from actors.runtime.remote import ActorLost, for_bytes
 from raft_ray.config import SyncBackend, SyncConfig, TrainingPlan
 from raft_ray.errors import RaftError
-from raft_ray.models.probe import Probe
+from raft_ray.models.probe import LogprobCheck
 from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.system.announce import announce
 
@@ -57,7 +57,7 @@ class WeightVersion:
     checksum: int = 0
     """The checksum of all tensors in order. Like `nbytes`, it is known only on rank 0."""
     nbytes: int = 0
-    probe: Probe | None = None
+    probe: LogprobCheck | None = None
     """Log-probabilities that a vLLM engine with these weights must reproduce. Sent with some versions only."""
     base: WeightVersion | None = None
     """The original weights, where `packed` is an adapter of theirs (`sync.adapter=hot`)."""
@@ -401,7 +401,7 @@ class WeightReceiver:
             sums = f"(checksum {arrived:08x}) arrived, checksum {sent:08x} was sent"
             raise RaftError(f"{self._where}: weights of version {version} {sums}")
 
-    def compare(self, probe: Probe, *, or_adapter: bool = False) -> None:
+    def compare(self, probe: LogprobCheck, *, or_adapter: bool = False) -> None:
         """Checks that vLLM reproduces the learner's log-probabilities: a kernel may ignore weights that arrived
         intact."""
         version, self.version = self.version, None

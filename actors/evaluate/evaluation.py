@@ -1,9 +1,9 @@
 """Evaluation on the cluster: every model answers the same prompts, and the answers are measured.
 
 ```
-driver                EvalActor (one vLLM engine, weights swapped per model)      ScoreActor (transformers)
+driver                EngineActor (weights swapped per model)                     ScoreActor (transformers)
   weight distances ─> (Ray tasks, first: they tell a folder that does not fit)
-  per model: load ──> batches of prompts ──> scores, texts
+  per model: load ──> the probes' batches ──> scores, texts
                       each batch <─> CacheActor: what an interrupted evaluation has written
                       base only: general answers' token ids ──────────────────> base's hidden states, once
                               (a known base: from its file)
@@ -20,41 +20,56 @@ the driver, which passes answers on.
 import json
 import logging
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from actors.evaluate.eval_actor import EvalActor
-from actors.evaluate.fact_probe import FILE as FACTS_FILE
-from actors.evaluate.fact_probe import FactProbe
+from actors.evaluate.answering import AnsweringEngine, answering_engine
+from actors.evaluate.known_facts import FILE as FACTS_FILE
+from actors.evaluate.known_facts import find_facts, stored_facts
 from actors.evaluate.results import described
 from actors.generation.engines import single_model
 from actors.generation.score_actor import ScoreActor
 from actors.generation.shared_cache import cache_actor
 from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_threads
-from actors.runtime.process import Process, process
+from actors.runtime.process import process
 from actors.runtime.progress import Bars
 from actors.runtime.remote import Died, Limits, as_raft_error, last_line, root_cause, run_task, timeout_of
 from raft_ray import models as sources
 from raft_ray.config import Config, ModelConfig
 from raft_ray.data import Row, RowTable
-from raft_ray.data.taught_rows import Taught, as_rows
+from raft_ray.data.taught_rows import Taught, TaughtRow, as_rows
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.evaluate import domain
+from raft_ray.evaluate.answers import Answers, answered_pairs, answers_to
+from raft_ray.evaluate.domain_grader import DomainGrader
 from raft_ray.evaluate.drift import weight_distance
-from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_answers, load_judge_prompts, open_part
-from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, earlier_part, outcomes_part
+from raft_ray.evaluate.facts_kept import mark_copies
+from raft_ray.evaluate.judged import (
+    Answered,
+    JudgeResult,
+    domain_cases,
+    domain_part,
+    judge_answers,
+    load_judge_prompts,
+    open_cases,
+    open_part,
+)
+from raft_ray.evaluate.learning_scores import outcomes_part
+from raft_ray.evaluate.probes.earlier_probe import EarlierProbe
+from raft_ray.evaluate.probes.open_probe import open_texts
+from raft_ray.evaluate.probing import make_probes
 from raft_ray.evaluate.questions import Questions, load_questions, taught_table
 from raft_ray.evaluate.subset import subset
 from raft_ray.generation.cache import CachedGenerate, Store
 from raft_ray.generation.named_models import generator_identity
-from raft_ray.generation.token_limits import highest_limit
 from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
-from raft_ray.models.probe import Probe
+from raft_ray.models.probe import LogprobCheck
 from raft_ray.report.inputs import Blocks
 from raft_ray.storage.files import home, write_whole
 from raft_ray.storage.json_files import read_json
@@ -197,11 +212,11 @@ def evaluate_models(
         if known is None or name != "base"
     }
     with cache_actor(Path(config.run.dir).absolute()) as store:
-        facts = None
-        if "base" in models and config.eval.facts_rows != 0:
-            file = base_answers.with_name(FACTS_FILE) if base_answers else None
-            facts = FactProbe(config, train or RowTable(), file, progress, store, earlier.rows)
-        evaluation = Evaluation(models, config, asked, measured, progress, store, facts=facts, least_limit=least_limit)
+        asked = replace(asked, least_limit=least_limit)
+        facts_file = base_answers.with_name(FACTS_FILE) if base_answers else None
+        evaluation = Evaluation(
+            models, config, asked, measured, progress, store, train or RowTable(), earlier.rows, facts_file
+        )
         evaluation.weigh()
         pairs, answered = evaluation.answer()
         if known is not None:
@@ -216,7 +231,7 @@ def evaluate_models(
     return measured
 
 
-@dataclass(frozen=True)
+@dataclass
 class Evaluation:
     """An evaluation of several models. Each method adds its measures to their results in `measured`."""
 
@@ -228,11 +243,12 @@ class Evaluation:
     report: StageProgress
     store: Store
     """The run's cache of texts, which keeps the models' answers and the judges' grades."""
-    probes: dict[str, Probe | None] = field(default_factory=dict)
+    train: RowTable = field(default_factory=RowTable)
+    earlier_rows: Sequence[TaughtRow] = ()
+    facts_file: Path | None = None
+    """Keeps the base's facts for models that a later evaluation adds."""
+    checks: dict[str, LogprobCheck | None] = field(default_factory=dict)
     """vLLM's log-probabilities for one answer of each model, which `score` checks against transformers."""
-    facts: FactProbe | None = None
-    least_limit: int = 0
-    """The token limit of the domain's answers that models which were evaluated earlier have needed."""
 
     def weigh(self) -> None:
         """Measures each model's weight distance from the base model, if there is one."""
@@ -252,78 +268,68 @@ class Evaluation:
         Returns:
             The base model's answers to general prompts, and each model's answers for the judges, if there are judges.
         """
-        rollout = self.config.lone_engine
-        longest = max(self.asked.token_limits(self.config.eval).values())
-        if self.asked.domain:
-            longest = max(longest, highest_limit(self.config.eval.domain_max_new_tokens))
-        options = sized_by(rollout)
-        pairs = None
-        answered: dict[str, Answered] = {}
+        answers: dict[str, Answers] = {}
         for names in self._by_engine():
-            least_limit = max(self.least_limit, _most_room(self.measured))
-            arguments = (self.models[names[0]], self.config, self.asked, self.store, least_limit)
-            with process("EvalActor", EvalActor, arguments, options, timeout_of(self.config, "rollout")) as actor:
-                self.report("engine", 0, 1)
-                sizes = actor.call("start")
-                actor.timeout *= max(1.0, longest / rollout.max_new_tokens)
+            self.report("engine", 0, 1)
+            with answering_engine(self.models[names[0]], self.config, self.asked, self.store) as engine:
                 self.report("engine", 1, 1)
-                before = self._answers_before(actor)
+                if not answers:
+                    self._complete_questions(engine)
                 for name in names:
-                    block = self.measured[name]
-                    self._answer_with(actor, name, sizes, answered)
-                    if name == "base":
-                        pairs = actor.call("general_pairs") or None
-                    if name == "base" and self.asked.has_contexts:
-                        with _timed(block, "open book"):
-                            block["open_book"] = self._open_book(actor)
-                    if before:
-                        with _timed(block, "earlier"):
-                            block["earlier"] = earlier_part(self._answer_earlier(actor, name), before)
-                    if self.facts:
-                        with _timed(block, "facts"):
-                            block["facts"] = self.facts.measure(actor, name, self.models[name])
+                    answers[name] = self._probe(engine, name)
                 for name in names:  # A model whose answers were cut off gets the room that a later one has needed.
                     block = self.measured[name]
                     if block.get("token_limit", 0) < _most_room(self.measured) and block["truncated"].get("domain"):
-                        self._answer_with(actor, name, sizes, answered)
-        return pairs, answered
+                        answers[name] = self._probe(engine, name)
+        answered = {name: self._for_judges(given) for name, given in answers.items() if self.config.eval.judges}
+        return answered_pairs(answers.get("base", {}), "general") or None, answered
 
-    def _answer_with(self, actor: Process, name: str, sizes: list[int], answered: dict[str, Answered]) -> None:
-        """Loads the model `name`, has it answer all batches, and stores its scores and its answers for the judges."""
-        block = self.measured[name]
+    def _complete_questions(self, engine: AnsweringEngine) -> None:
+        """Adds to `asked` what all models are measured against: search, the base's facts and the earlier model."""
+        config, asked = self.config, self.asked
+        if asked.domain and asked.table:
+            grader = DomainGrader(config, asked)
+            asked = replace(asked, search_grades=engine.actor.call("compute", lambda: grader.search_grades))
+        if "base" in self.measured and config.eval.facts_rows != 0:
+            with _timed(self.measured["base"], "facts"):
+                asked = replace(
+                    asked, facts=find_facts(engine, self.train, self.earlier_rows, self.facts_file, self.report)
+                )
+        elif "base" in self.models and config.eval.facts_rows != 0:
+            asked = replace(asked, facts=stored_facts(self.facts_file))
+        if config.run.earlier and (probe := EarlierProbe.of(config, asked, engine.chat)):
+            engine.load(str(home(config.run.earlier).absolute() / "model"))
+            run = engine.run([probe], partial(self._report_round, "the earlier model"))
+            asked = replace(asked, earlier_answers=run.answers)
+        self.asked = asked
+
+    def _probe(self, engine: AnsweringEngine, name: str) -> Answers:
+        """Loads the model `name`, runs all probes on it, stores its scores, and returns its answers."""
+        block, is_base = self.measured[name], name == "base"
         with _timed(block, "load"):
-            actor.call("load", self.models[name], name == "base")
+            engine.load(self.models[name])
+        asked = replace(
+            self.asked, for_base=is_base, least_limit=max(self.asked.least_limit, _most_room(self.measured))
+        )
         with _timed(block, "answers"):
-            actor.work("answer", sizes, partial(self.report, f"answers of {name}"), counts_items=True)
-        if self.config.eval.judges:
-            answered[name] = actor.call("answered")
-        with _timed(block, "score"):
-            block |= actor.call("measure")
-            self.probes[name] = actor.call("probe")
+            probes = make_probes(self.config, asked, engine.chat)
+            run = engine.run(probes, partial(self._report_round, name), is_base=is_base)
+            block |= run.scores or {}
+            self.checks[name] = engine.logprob_check(run.answers)
+        if changed := [fact for part in (block.get("facts") or {}).values() if part for fact in part["changed"]]:
+            mark_copies(changed, chain(self.train, as_rows(self.earlier_rows)))
+        return run.answers
 
-    def _open_book(self, actor: Process) -> dict[str, Any]:
-        """Returns the base's accuracy with each question's context in view, which is the ceiling of a training."""
-        correct: list[bool] = []
-        total = len(self.asked.domain)
-        while len(correct) < total:
-            self.report("base with the passage", len(correct), total)
-            correct += actor.call("answer_open_book", len(correct))
-        self.report("base with the passage", total, total)
-        return accuracy_part(correct)
+    def _report_round(self, name: str, number: int, done: int, total: int) -> None:
+        self.report(f"answers of {name}" + (f", round {number}" if number > 1 else ""), done, total)
 
-    def _answers_before(self, actor: Process) -> list[GradedResponse]:
-        """Returns the earlier run's own answers to its questions, or an empty list if this run continues none."""
-        if not (self.config.run.earlier and self.asked.earlier):
-            return []
-        actor.call("load", str(home(self.config.run.earlier).absolute() / "model"))
-        return self._answer_earlier(actor, "the earlier model")
-
-    def _answer_earlier(self, actor: Process, name: str) -> list[GradedResponse]:
-        report = partial(self.report, f"earlier rows of {name}")
-        report(0, len(self.asked.earlier))
-        responses = list(actor.call("answer_earlier"))
-        report(len(responses), len(responses))
-        return responses
+    def _for_judges(self, answers: Answers) -> Answered:
+        """Returns a model's answers to the domain and the open-ended questions, for judge models to grade."""
+        asked = self.asked
+        return {
+            "domain": domain_cases(asked.domain, [answer.text for answer in answers_to(answers, "domain")]),
+            "open": open_cases(asked.open, [open_texts(answers, *each) for each in enumerate(asked.open)]),
+        }
 
     def _by_engine(self) -> list[list[str]]:
         """Groups the models that can share a vLLM engine.
@@ -359,7 +365,7 @@ class Evaluation:
             for done, name in enumerate(models if pairs is not None else self.measured):
                 block = self.measured.get(name, {"seconds": {}})
                 with _timed(block, "choices" if pairs is None else "drift"):
-                    actor.call("load", models[name], self.probes.get(name))
+                    actor.call("load", models[name], self.checks.get(name))
                     if pairs is not None:
                         self.report("drift", done, len(models))
                         block["drift"] = actor.call("drift", pairs)

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray import models as sources
+from raft_ray.compat.old_evaluations import has_frames
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.data import Row
@@ -35,12 +36,6 @@ def measured_before(run_dir: Path, folders: dict[str, str]) -> Blocks:
     if has_frames(blocks) and not folders.keys() <= same.keys():
         return {}  # A further model would be asked other questions.
     return same if "base" in same or "base" not in blocks else {}
-
-
-def has_frames(blocks: Blocks) -> bool:
-    """Returns whether stored scores are of questions in fixed frames, which releases up to 0.3.0 asked."""
-    parts = (block.get("questions") or {} for block in blocks.values())
-    return any(part["by_model"] < part["n"] for part in parts if "by_model" in part)
 
 
 def described(folder: str) -> dict[str, Any]:

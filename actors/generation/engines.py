@@ -34,9 +34,9 @@ from raft_ray.config.refine import SELF
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
-from raft_ray.models import load_chat, model_context, settled, source
+from raft_ray.models import load_chat, model_context, settled, source, weights_folder
 from raft_ray.models.chat import Chat
-from raft_ray.models.probe import Probe, reference_probe
+from raft_ray.models.probe import LogprobCheck, reference_probe
 from raft_ray.models.small_models import Host, hosted_by, share_gpu
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.system.announce import announce
@@ -63,6 +63,8 @@ class PoolPlan:
     engines: int
     resources: RolloutConfig
     """The `rollout` config section, with the resources of this model's vLLM engines."""
+    context: int | None = None
+    """The tokens that an engine holds, if it needs fewer than the model reads."""
 
     @property
     def checked(self) -> bool:
@@ -157,6 +159,7 @@ class EngineActor:
     def __init__(self, plan: PoolPlan, name: str, run_dir: str, checked: bool = False) -> None:
         log_to_file(Path(run_dir), name)
         self._plan, self._name, self._checked = plan, name, checked
+        self._loaded = plan.folder
         use_threads(plan.resources.threads)
 
     @cached_property
@@ -166,7 +169,7 @@ class EngineActor:
 
         announce(self._name, "starting")
         plan, folder = self._plan, self._plan.folder
-        context, chat = model_context(folder, plan.model), load_chat(folder, plan.model)
+        context, chat = plan.context or model_context(folder, plan.model), load_chat(folder, plan.model)
         # First: the two models need not fit together, and vLLM changes some of transformers' classes.
         probe = self._reference(chat, context) if self._checked else None
         with timed("starts vLLM"):
@@ -180,7 +183,7 @@ class EngineActor:
             share_gpu()
         return Completer(engine, chat, context)
 
-    def _reference(self, chat: Chat, context: int) -> Probe:
+    def _reference(self, chat: Chat, context: int) -> LogprobCheck:
         """Returns the log-probabilities that transformers computes, on the device that the engine takes afterwards."""
         import torch
 
@@ -199,6 +202,17 @@ class EngineActor:
         complete = self._completer
         announce(self._name, "generating", requests=len(requests))
         return complete(requests, **sampling)
+
+    def load(self, folder: str) -> None:
+        """Switches the engine to the weights and the chat template of another model of the same shape."""
+        if folder != self._loaded:
+            self._completer.engine.load_weights(weights_folder(folder, self._plan.model))
+            self._completer = replace(self._completer, chat=load_chat(folder, self._plan.model))
+            self._loaded = folder
+
+    def use[T](self, work: Callable[[Completer], T]) -> T:
+        """Returns the result of `work`, which generates with this actor's engine."""
+        return work(self._completer)
 
     def compute(self, work: Callable[[], list[Any]]) -> list[Any]:
         """Returns the result of a small model's `work`. After a restart, the engine takes its memory first."""

@@ -25,7 +25,7 @@ from raft_ray.models.chat import Chat
 from raft_ray.models.head import Pair
 from raft_ray.models.likelihood import Chosen, choose, mean_log_likelihoods
 from raft_ray.models.output_identity import output_identity
-from raft_ray.models.probe import Probe, model_logprobs
+from raft_ray.models.probe import LogprobCheck, model_logprobs
 from raft_ray.models.prompts import PromptEncoder
 from raft_ray.refine.gap import gap_template, measure_rows
 
@@ -78,7 +78,7 @@ class ScoreActor:
         self._encode(models.load_chat(folder, model))
         return [len(questions) for _, questions in self.batches]
 
-    def load(self, folder: str, probe: Probe | None = None) -> None:
+    def load(self, folder: str, probe: LogprobCheck | None = None) -> None:
         """Loads the model in `folder`. Raises `ModelError` if its log-probabilities differ from vLLM's in `probe`."""
         self._load_weights(folder, trees=self.config.learner.share_prompt is not False)
         self.identity = output_identity(self.model, folder)

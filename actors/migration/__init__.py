@@ -63,6 +63,14 @@ def migrate(config: Config, overrides: list[str] | None = None) -> None:
     keep_earlier_values(config, overrides or [])
 
 
+def restore_thinking(config: Config, folder: Path, overrides: list[str]) -> None:
+    """Gives a run of format 1 its chat template's thinking mode, in place, unless `overrides` set `model.thinking`."""
+    if folder_format(folder) == 1 and not settings.names(overrides, "model.thinking"):
+        from actors.migration.format1 import template_thinks
+
+        config.model.thinking = template_thinks(config)
+
+
 def read_as_before(config: Config, tables: RunTables) -> None:
     """Has `tables` read by the rules of an earlier release, if the run that is resumed or evaluated began under one.
 

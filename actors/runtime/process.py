@@ -1,21 +1,19 @@
 """Starts, names, times out and ends the actors that measure models, each in a process of its own.
 
-with process("EvalActor", EvalActor, (folder, config, asked), options, timeout) as actor:
-    sizes = actor.call("start")
-    actor.work("answer", sizes, lambda done, total: report("answers", done, total))
+with process("ScoreActor", ScoreActor, (folder, config, run_dir, name), options, timeout) as actor:
+    sizes = actor.call("start", asked)
+    actor.work("choose", sizes, lambda done, total: report("choices", done, total))
 """
 
 import os
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
-from functools import partial
+from contextlib import contextmanager
 from typing import Any
 
 import ray
 
 from actors.runtime.cluster import here
 from actors.runtime.remote import Limits, get, paced
-from actors.runtime.remote_counts import remote_count
 from raft_ray.system.interrupts import interrupts
 
 
@@ -38,26 +36,18 @@ class Process:
         sizes: list[int],
         report: Callable[[int, int], None],
         limits: Limits | None = None,
-        counts_items: bool = False,
     ) -> None:
         """Calls an actor method with each batch index in order, and reports progress.
 
         Args:
             sizes: the number of items in each batch.
             limits: timeouts learned from the same batches of earlier models, if all models take about as long.
-            counts_items: the method also takes a `RemoteCount`, which it sets to the batch's items that are done.
         """
-
-        def report_after(before: int, done: int) -> None:
-            report(before + done, sum(sizes))
-
         for batch in range(len(sizes)):
             before = sum(sizes[:batch])
             report(before, sum(sizes))
-            call = partial(getattr(self.actor, method).remote, batch)
-            with remote_count(partial(report_after, before)) if counts_items else nullcontext() as count:
-                ref = call(count) if count else call()
-                paced(limits or Limits(), f"{method} {batch}", ref, self.timeout, self.who)
+            ref = getattr(self.actor, method).remote(batch)
+            paced(limits or Limits(), f"{method} {batch}", ref, self.timeout, self.who)
         if sizes:
             report(sum(sizes), sum(sizes))
 

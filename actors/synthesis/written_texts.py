@@ -5,12 +5,11 @@
 Stage 1's cache keeps every text, for a run that is resumed and for all rows of a comparison.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cache, lru_cache
 from pathlib import Path
-from typing import Unpack
 
 from actors.generation.engines import single_model
 from actors.generation.shared_cache import cache_actor
@@ -23,9 +22,9 @@ from raft_ray.config.references import shown
 from raft_ray.data import RowTable
 from raft_ray.errors import ResumeError
 from raft_ray.evaluate.versions import VLLM
-from raft_ray.generation.cache import CachedGenerate, Counts, Store
+from raft_ray.generation.cache import CachedGenerate
 from raft_ray.generation.named_models import generator_identity, shared_identity
-from raft_ray.generation.requests import Completion, Generate, Request, Sampling
+from raft_ray.generation.requests import Generate
 from raft_ray.models import load_chat
 from raft_ray.models import source as model_source
 from raft_ray.models.chat import Chat
@@ -37,7 +36,8 @@ from raft_ray.synthesis.catalogue import training_streams, wanted_sources
 from raft_ray.synthesis.interface import Synthesis, TextSource, store_texts
 from raft_ray.synthesis.rehearsal_writer import REHEARSAL, changed_source
 
-_SCOPE = "rehearsal"
+SCOPE = "rehearsal"
+"""The scope of these texts in the run's cache."""
 
 
 def synthesise(config: Config, plan: Prepared, rows: RowTable, bars: Bars, root: Path, run_dir: Path) -> Synthesis:
@@ -83,33 +83,9 @@ def writing_models(config: Config, root: Path) -> Iterator[Callable[[str], Gener
         def model(name: str) -> Generate:
             running.close()
             generate = running.enter_context(single_model(config, name, str(root)))
-            return CachedGenerate(generate, generator_identity(config, name), store(), _SCOPE, scope=_SCOPE)
+            return CachedGenerate(generate, generator_identity(config, name), store(), SCOPE, scope=SCOPE)
 
         yield model
-
-
-def with_written_texts(generate: Generate, who: str, store: Store) -> Generate:
-    """Returns `generate`, but with the plain texts that the model `who` has written for this run's training.
-
-    Those are the questions' subjects and the lists of similar things, from which the evaluation takes its own half.
-    """
-    written = CachedGenerate(generate, who, _ReadOnlyStore(store), _SCOPE, scope=_SCOPE)
-
-    def recalled(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
-        return (written if requests and requests[0].text else generate)(requests, **sampling)
-
-    return recalled
-
-
-@dataclass(frozen=True)
-class _ReadOnlyStore:
-    store: Store
-
-    def get(self, keys: Sequence[bytes]) -> dict[bytes, Completion]:
-        return self.store.get(keys)
-
-    def put(self, completions: Mapping[bytes, Completion], counts: Counts) -> None:
-        """Keeps nothing, since the evaluation's engine seeds its samples otherwise than the training's."""
 
 
 def writer_key(config: Config, chat: Chat) -> list[object]:

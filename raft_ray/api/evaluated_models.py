@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from raft_ray.api.command_configs import named_config
-from raft_ray.api.trained_runs import restore_thinking
 from raft_ray.checks import check
 from raft_ray.config import Config
 from raft_ray.config.references import at_commit
@@ -39,6 +38,8 @@ def ready_evaluation(
     config.run.resume |= resume
     tables = RunTables(named=frozenset(key for key in ("data.train", "data.test") if names(overrides, key)))
     if isinstance(target, str):
+        from actors.migration import restore_thinking
+
         restore_thinking(config, Path(target), overrides)
         tables.evaluated_run = Path(target) if Path(target, "config.yaml").is_file() else None
     config = final_config(config, Scope.EVALUATE, overrides, tables=tables)

@@ -82,18 +82,10 @@ def open_run(run: str | os.PathLike[str], overrides: Sequence[str] = ()) -> Trai
         raise ConfigError(f"{run}: has no trained model; {fix}")
     keys = [f"run.dir={folder}", "model.trust_remote_code=false", "model.allow_pickle=false", *overrides]
     config = settings.load(str(folder), keys)
+    from actors.migration import restore_thinking
+
     restore_thinking(config, folder, keys)
     return TrainedRun(folder, config)
-
-
-def restore_thinking(config: Config, folder: Path, overrides: list[str]) -> None:
-    """Gives a run of format 1 its chat template's thinking mode, in place, unless `overrides` set `model.thinking`."""
-    from actors.migration import folder_format
-
-    if folder_format(folder) == 1 and not settings.names(overrides, "model.thinking"):
-        from actors.migration.format1 import template_thinks
-
-        config.model.thinking = template_thinks(config)
 
 
 def continuation_values(run: str | os.PathLike[str], overrides: list[str]) -> dict[str, Any]:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from statistics import fmean, stdev
 from typing import TYPE_CHECKING, Any
 
+from raft_ray.compat.old_evaluations import with_measures_of
 from raft_ray.config.score_names import TextScore
 from raft_ray.config.training_plan import ValidationPlan
 
@@ -28,13 +29,12 @@ def evaluation_line(
     """Builds a line of `evaluations.jsonl`.
 
     Args:
-        figures: the result of `ValidationSet.measure`.
+        figures: the result of `ValidationSet.figures`.
         base: the line of step 0, or None if this is step 0.
     """
     found = {"step": step, **figures, "drift": drift.kl, "drift_first": drift.kl_first, "top1": drift.top1_agreement}
     base = base or found
-    # A run that an earlier release began is judged to its end by the measures that its step 0 has.
-    found = {key: value for key, value in found.items() if key in base}
+    found = with_measures_of(base, found)
     return found | {
         "of_base": {
             key: found[key] / base[key] if found[key] is not None and base[key] else None

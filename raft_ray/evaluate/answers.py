@@ -3,7 +3,9 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import fmean, median
+from typing import Any, NamedTuple
 
+from raft_ray.generation.requests import Message
 from raft_ray.matching.normalise import count_words
 
 
@@ -14,10 +16,42 @@ class Answer:
     text: str = ""
     token_ids: list[int] = field(default_factory=list)
     truncated: bool = False
-    correct: bool = False
-    """Whether the answer is right. Only set if it is graded immediately, as during training."""
-    text_value: float = 0.0
-    """Its partial credit from 0 to 1, if it is graded immediately and the questions have a text score."""
+    chat: list[Message] = field(default_factory=list)
+    """The chat that it answers."""
+    prompt: list[int] = field(default_factory=list)
+    """The token ids of that chat."""
+    limit: int = 0
+    """The token limit that it was asked with."""
+    is_full: bool = False
+    """The context had no room beyond that limit."""
+    grade: Any = None
+    """What its probe has made of it."""
+
+    def gains_by(self, limit: int) -> bool:
+        """Returns whether the answer was cut off, and would have more room with this token limit."""
+        return self.truncated and not self.is_full and limit > self.limit
+
+
+class AnswerId(NamedTuple):
+    """Identifies one of a model's answers by question kind, question index, turn and sample."""
+
+    kind: str
+    question: int
+    turn: int = 0
+    sample: int = 0
+
+
+type Answers = Mapping[AnswerId, Answer]
+
+
+def answers_to(answers: Answers, kind: str, sample: int = 0) -> list[Answer]:
+    """Returns the answers to one kind of question, in the order of the questions and their turns."""
+    return [answers[key] for key in sorted(answers) if (key.kind, key.sample) == (kind, sample)]
+
+
+def answered_pairs(answers: Answers, kind: str) -> list[tuple[list[int], list[int]]]:
+    """Returns the token ids of prompt and response for each question of `kind` that was answered."""
+    return [(answer.prompt, answer.token_ids) for answer in answers_to(answers, kind) if answer.token_ids]
 
 
 def answer_lengths(answers: Sequence[Answer]) -> dict[str, float | int]:

@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from raft_ray.evaluate.ifeval import joined
+from raft_ray.evaluate.ifeval import merge_tallies
 from raft_ray.evaluate.measures import Measure, Shown, find_measure, measures_in
 from raft_ray.evaluate.points import Block, Grid, dominated_by, pareto_front, pareto_point
 from raft_ray.maths.stats import Grades, estimate, estimate_of, on_base, paired, shortfall_p
@@ -133,7 +133,7 @@ def _score(score: str, name: str, reference: str, grades: Mapping[str, Mapping[s
 def _kinds(blocks: Sequence[Block]) -> dict[str, Any] | None:
     """Sums IFEval's counts by kind of instruction over the seeds. Returns None if a seed lacks them."""
     found = [kinds for block in blocks if (kinds := (block.get("ifeval") or {}).get("kinds"))]
-    return joined(found) if len(found) == len(blocks) else None
+    return merge_tallies(found) if len(found) == len(blocks) else None
 
 
 def _unjudged(block: Block) -> int:

@@ -4,6 +4,7 @@ import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from itertools import starmap
 from typing import NamedTuple
 
 from raft_ray.config import Config, DomainMetric, EvalConfig, Teaches
@@ -85,7 +86,7 @@ class DomainGrader:
         self.metrics = list(dict.fromkeys((DomainMetric.contains, DomainMetric.exact, self.metric)))
         self.text_score = self._grader.text_score
         may_decline = bool(asked.unanswerable) or (config.data.teaches is Teaches.knowledge and not asked.choices)
-        self.finds_declines = may_decline and bool(self.model or config.distill.refusal)
+        self.finds_declines = may_decline and bool(self.model or config.distill.refusal) and not asked.during_training
         self._options = options_of(asked.domain)
 
     def mark(self, question: int, response: Answer) -> Marks:
@@ -120,10 +121,13 @@ class DomainGrader:
             return []
         return self.grade_all([Answer(asked.table[place].answer) for place in places])
 
-    def grade_all(self, responses: Sequence[Answer], first: int = 0) -> list[bool]:
-        """Returns whether each response is right, for the test questions from the index `first` on."""
-        rows, options = self.asked.domain[first:], self._options[first:]
-        return judged_together(lambda: list(map(self.is_right, responses, rows, options, strict=False)))
+    def grade_all(self, responses: Sequence[Answer]) -> list[bool]:
+        """Returns whether each response is right, for the test questions in their order."""
+        return judged_together(lambda: list(starmap(self.answers_question, enumerate(responses))))
+
+    def answers_question(self, question: int, response: Answer) -> bool:
+        """Returns whether `response` is right for the test question with this index."""
+        return self.is_right(response, self.asked.domain[question], self._options[question])
 
 
 def text_score_for(config: EvalConfig, rows: Sequence[Row]) -> TextScore | None:

@@ -121,7 +121,7 @@ def _far_facts(base: Synthesis, system: Sequence[dict[str, str]] = ()) -> FactSe
     facts = subset(general_facts(), base.config.eval.facts_rows, base.config.run.seed)
     requests = [Request([*system, {"role": "user", "content": fact.question}], scored=True) for fact in facts]
     phase = "system facts" if system else "far facts"
-    answers = base.ask(requests, phase, temperature=0.0, limit=_limit(base, BASE_TOKENS), shared=not system)
+    answers = base.ask(requests, phase, temperature=0.0, limit=fact_limit(base.config, BASE_TOKENS), shared=not system)
     taught = taught_questions([fact.question for fact in facts], base.taught_rows())
     known = [
         KnownFact(request.chat, answer.text, fact.answers)
@@ -139,7 +139,7 @@ def _inherited_facts(base: Synthesis, earlier: Sequence[KnownFact], most: int | 
     taught = perhaps_taught(replace(base, earlier_rows=()), [fact.question for fact in earlier])
     facts = subset([fact for fact in earlier if fact.question not in taught], _near_count(most), base.config.run.seed)
     requests = [Request(fact.messages, scored=True) for fact in facts]
-    answers = base.ask(requests, "earlier near facts", temperature=0.0, limit=_limit(base, BASE_TOKENS))
+    answers = base.ask(requests, "earlier near facts", temperature=0.0, limit=fact_limit(base.config, BASE_TOKENS))
     known = [
         replace(fact, base=answer.text)
         for fact, answer in zip(facts, answers, strict=True)
@@ -158,7 +158,7 @@ def _near_facts(base: Synthesis, per_row: int, most: int | None) -> FactSet:
         return FactSet(0, [])
     count = min(_near_count(most), per_row * len(gold))
     neighbours = answered_neighbours(
-        base, count, "near facts", held_out=True, limit=_limit(base, BASE_TOKENS), most=most
+        base, count, "near facts", held_out=True, limit=fact_limit(base.config, BASE_TOKENS), most=most
     )
     known = [
         KnownFact(each.neighbour.messages, each.answer.text, [each.fact[0]])
@@ -184,29 +184,26 @@ def _is_sure(answer: Completion, facts: Sequence[str]) -> bool:
     return answer.probability(start, end) >= SURE
 
 
-def _limit(synthesis: Synthesis, tokens: int) -> int:
-    config = synthesis.config
+def fact_limit(config: Config, tokens: int) -> int:
+    """Returns the token limit of an answer of `tokens` tokens, with room for the model's thinking."""
     return tokens + (config.eval.ifeval_max_new_tokens if config.model.thinking else 0)
 
 
-def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str, Any] | None:
+def score_facts(facts: FactSet, answers: Sequence[str] | None, config: Config) -> dict[str, Any] | None:
     """Scores how many of the base model's known `facts` a model still states, for `eval.json`.
 
     Returns None if there are no such facts.
 
     Args:
-        model: the trained model, or None for the base, whose answers are known.
-        phase: the name of the progress bar.
+        answers: the trained model's answer for each fact, or None for the base, whose answers are known.
     """
     if not facts.known:
         return None
-    answers = [fact.base for fact in facts.known]
-    if model is not None:
-        requests = [Request(fact.messages) for fact in facts.known]
-        answers = [each.text for each in model.ask(requests, phase, temperature=0.0, limit=_limit(model, TUNED_TOKENS))]
+    if answers is None:
+        answers = [fact.base for fact in facts.known]
     correct = judged_together(
         lambda: [
-            model is None or answer == fact.base or fact.is_kept_by(answer, model.config)
+            answer == fact.base or fact.is_kept_by(answer, config)
             for fact, answer in zip(facts.known, answers, strict=True)
         ]
     )
@@ -215,12 +212,10 @@ def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str
         for fact, text, is_kept in zip(facts.known, answers, correct, strict=True)
         if not is_kept
     ]
-    if changed and model is not None:
-        _mark_copies(changed, model.taught_rows())
     return {"kept": fmean(correct), "n": len(correct), "asked": facts.asked, "correct": correct, "changed": changed}
 
 
-def _mark_copies(changed: list[dict[str, Any]], rows: Iterable[Row]) -> None:
+def mark_copies(changed: list[dict[str, Any]], rows: Iterable[Row]) -> None:
     """Marks, in place, the answers in `changed` in which the trained model repeats the answer of a training row.
 
     That row is stored under the key `row`, unless the question or the base model's answer had the same text.

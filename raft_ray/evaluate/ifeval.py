@@ -26,9 +26,6 @@ from raft_ray.system.data_wheels import WHEELS, data_package
 
 PACKAGES = " ".join(WHEELS[module].requirement for module in ("eval_framework", "lm_eval", "llama_index.core"))
 
-SAMPLES_TEMPERATURE = 0.7
-"""The temperature for several samples per prompt if `eval.temperature` is 0, since greedy ones would be identical."""
-
 KINDS = {
     "detectable_format": "Form and layout",
     "length_constraints": "Length",
@@ -92,7 +89,7 @@ def accuracies(prompts: Sequence[IfevalPrompt], *samples: Sequence[str]) -> dict
         if mode == "strict":
             several = len(samples) > 1
             result["correct"] = [fmean(map(all, answers)) if several else all(answers[0]) for answers in found]
-            result["kinds"] = joined(
+            result["kinds"] = merge_tallies(
                 {name.partition(":")[0]: {"followed": int(followed), "n": 1}}
                 for prompt, answers in zip(prompts, found, strict=True)
                 for one in answers
@@ -119,7 +116,7 @@ def _followed(follow: Callable[[IfevalPrompt, str], Any], prompt: IfevalPrompt, 
         return [followed for one in alone for followed in _followed(follow, one, response)]
 
 
-def joined(several: Iterable[Kinds]) -> dict[str, dict[str, float]]:
+def merge_tallies(several: Iterable[Kinds]) -> dict[str, dict[str, float]]:
     """Merges several tallies of how many IFEval instructions a model followed into one tally.
 
     A tally maps each kind of instruction, such as `punctuation`, to the number `followed` and the number asked, `n`.

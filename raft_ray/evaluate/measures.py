@@ -1,7 +1,7 @@
 """Defines each measure once: its names, direction, interval, format, and its place in `eval.json`.
 
-The terminal table, report, verdict, trackers, model card, `RunResult` and comparison all read `MEASURES`. To add a
-measure, let the evaluation write its value into each model's block of `eval.json`, and add an entry to `MEASURES`.
+The terminal table, report, verdict, trackers, model card, `RunResult` and comparison all read `all_measures`. A new
+probe lists its measures in its own file (`raft_ray.evaluate.probes`).
 
 A *block* is one model's entry under `methods` in `eval.json`. A *part* is the object within a block that holds a
 measure's value, such as `block["ifeval"]`.
@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, Flag, auto
 from typing import Any
 
+from raft_ray.compat.old_evaluations import REVERSE_QUESTIONS
 from raft_ray.config.score_names import TextScore
 from raft_ray.maths.stats import wilson
 
@@ -237,18 +238,7 @@ MEASURES: list[Measure] = [
         shown=Shown.EVERYWHERE & ~Shown.COMPARE,
         of_domain=True,
     ),
-    Measure(
-        name="use",
-        path="use.accuracy",
-        label="accuracy on reverse questions",
-        heading=("Domain", "reverse"),
-        interval=wilson_interval,
-        grades="correct",
-        sample="{n:,} reverse questions",
-        of_domain=True,
-        shown=Shown.EVERYWHERE & ~Shown.VERDICT,
-        explanation="A reverse question gives a row's answer and asks for its subject. Only release 0.3.0 asked them.",
-    ),
+    Measure(**REVERSE_QUESTIONS, interval=wilson_interval, shown=Shown.EVERYWHERE & ~Shown.VERDICT),
     Measure(
         name="earlier_accuracy",
         path="earlier.accuracy",
@@ -444,6 +434,13 @@ MEASURES: list[Measure] = [
 """Every measure, in the order in which the outputs list them."""
 
 
+def all_measures() -> list[Measure]:
+    """Returns `MEASURES`, followed by the measures that probes define in their own files."""
+    from raft_ray.evaluate.probing import probe_classes
+
+    return [*MEASURES, *(measure for probe in probe_classes() for measure in probe.measures)]
+
+
 def measures_in(output: Shown, blocks: Iterable[Mapping[str, Any]] = ()) -> list[Measure]:
     """Returns the metrics that are displayed in `output`, such as the terminal or the report.
 
@@ -452,7 +449,7 @@ def measures_in(output: Shown, blocks: Iterable[Mapping[str, Any]] = ()) -> list
     """
     blocks = list(blocks)
     found: list[Measure] = []
-    for measure in MEASURES:
+    for measure in all_measures():
         if output in measure.shown:
             found.extend(measure.variants(blocks).values() if VARIANT in measure.path else [measure])
     return found
@@ -466,7 +463,7 @@ def find_measure(key: str) -> Measure | None:
         'mmlu.5-shot.accuracy'
     """
     common, _, variant = key.partition(" ")
-    for measure in MEASURES:
+    for measure in all_measures():
         if measure.key == common:
             return measure.for_variant(variant) if variant else measure
     return None
@@ -480,7 +477,7 @@ def is_domain_score(key: str) -> bool:
 
 def explanations(blocks: Iterable[Mapping[str, Any]]) -> list[str]:
     """Returns the explanations of the measures that any of these models' scores in `eval.json` include."""
-    taken = (measure for block in blocks for measure in MEASURES if measure.value(block) is not None)
+    taken = (measure for block in blocks for measure in all_measures() if measure.value(block) is not None)
     return list(dict.fromkeys(measure.explanation for measure in taken if measure.explanation))
 
 
@@ -490,7 +487,7 @@ def values_by_name(block: Mapping[str, Any]) -> dict[str, Any]:
     Each value is a number, a mapping from variants such as `5-shot` to numbers, or None if it was not measured.
     """
     values: dict[str, Any] = {}
-    for measure in MEASURES:
+    for measure in all_measures():
         if Shown.REPORT not in measure.shown:
             continue
         if VARIANT in measure.path:

@@ -10,17 +10,19 @@ Open questions, which have no one right answer, are read from a JSONL file of th
 Other fields (`question_id`) are passed over.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any
 
-from raft_ray.config import Config, DataConfig, EvalConfig, Teaches
+from raft_ray.config import Config, DataConfig, Teaches
 from raft_ray.data import Row, RowTable
 from raft_ray.data.chats.messages import Messages, checked
 from raft_ray.data.files.readers import read_all
 from raft_ray.data.general import general_prompts
 from raft_ray.data.taught_rows import TaughtRow, as_rows
 from raft_ray.errors import DataError
+from raft_ray.evaluate.answers import Answers
+from raft_ray.evaluate.facts_kept import FactSet
 from raft_ray.evaluate.ifeval import IfevalPrompt, load_prompts
 from raft_ray.evaluate.mmlu import Mmlu, load_mmlu
 from raft_ray.evaluate.subset import subset
@@ -35,10 +37,10 @@ RECALL = "recall"
 """The kind of the training rows that are asked as written. They have the token limit of the domain's questions."""
 UNANSWERABLE = "unanswerable"
 """The kind of the test questions that a model should decline."""
-UNANSWERABLE_TOKENS = 64
-"""Their token limit without thinking, since a response's first sentence shows whether it declines."""
-ROW_KINDS = ("domain", RECALL, UNANSWERABLE)
-"""The kinds of questions that are rows of the user's data."""
+EARLIER = "earlier"
+OPEN_BOOK = "open book"
+TABLE_GROUP = "table"
+"""The group of the questions that are rows of the user's data."""
 MOST_TURNS = 2
 MAX_TABLE_ROWS = 10_000
 """A larger table is not searched for the nearest row, since embedding it would take too long."""
@@ -63,15 +65,6 @@ def chat_of(question: OpenQuestion, answers: Sequence[str]) -> Messages:
     return [*chat, {"role": "user", "content": question.turns[len(answers)]}]
 
 
-class AnswerId(NamedTuple):
-    """Identifies one of a model's answers by question kind, question index, turn and sample."""
-
-    kind: str
-    question: int
-    turn: int
-    sample: int
-
-
 @dataclass(frozen=True)
 class Questions:
     """The questions that every model is evaluated on: domain, IFEval, general, MMLU and open-ended."""
@@ -89,6 +82,16 @@ class Questions:
     unanswerable: list[Row] = field(default_factory=list)
     table: list[Row] = field(default_factory=list)
     """The rows of knowledge that were taught, which a model may recite and in which search looks for answers."""
+    search_grades: list[bool] = field(default_factory=list)
+    """Whether search for the nearest row answers each test question, once that is known."""
+    earlier_answers: Answers = field(default_factory=dict)
+    """The earlier run's own answers to `earlier`, once they are known."""
+    facts: Mapping[str, FactSet] = field(default_factory=dict)
+    """The facts that the base knows, by their kind, once they are found."""
+    least_limit: int = 0
+    """The token limit of the domain's answers that earlier models have needed."""
+    for_base: bool = False
+    during_training: bool = False
 
     @property
     def has_contexts(self) -> bool:
@@ -107,41 +110,6 @@ class Questions:
     def are_trained(self) -> bool:
         """Whether the domain's questions are training rows as they are written, because none has another wording."""
         return not self.recall and bool(original_rows(self.domain))
-
-    def token_limits(self, limits: EvalConfig, *, thinking: bool = False) -> dict[AnswerId, int]:
-        """Returns the token limit of every answer to generate, in generation order.
-
-        First turns precede second turns, which need their answers. Sampled answers are grouped, since an engine call
-        has one temperature. Long answers come first, so that a batch has similar lengths.
-        """
-        found = {
-            AnswerId(kind, index, turn, sample): getattr(limits, f"{kind}_max_new_tokens")
-            for kind in KINDS
-            for index, question in enumerate(getattr(self, kind))
-            for turn in range(len(question.turns) if kind == "open" else 1)
-            for sample in range(limits.ifeval_samples if kind == "ifeval" else 1)
-        }
-        found |= {AnswerId(RECALL, index, 0, 0): limits.domain_max_new_tokens for index in range(len(self.recall))}
-        brief = limits.domain_max_new_tokens if thinking else min(limits.domain_max_new_tokens, UNANSWERABLE_TOKENS)
-        found |= {AnswerId(UNANSWERABLE, index, 0, 0): brief for index in range(len(self.unanswerable))}
-        return dict(sorted(found.items(), key=lambda item: (item[0].turn, sampled(item[0], limits), -item[1])))
-
-    def chat(self, place: AnswerId, before: list[str]) -> Messages:
-        """Returns the prompt messages for the question that `place` identifies.
-
-        `before` holds the model's answers to the earlier turns of a multi-turn question.
-        """
-        question = getattr(self, place.kind)[place.question]
-        if place.kind in ROW_KINDS:
-            return question.messages
-        if place.kind == "open":
-            return chat_of(question, before)
-        return [{"role": "user", "content": question if place.kind == "general" else question.prompt}]
-
-
-def sampled(place: AnswerId, limits: EvalConfig) -> bool:
-    """Returns whether the answer that `place` identifies is one of several random samples for an IFEval prompt."""
-    return place.kind == "ifeval" and limits.ifeval_samples > 1
 
 
 def load_questions(config: Config, test_rows: list[Row] | None) -> Questions:
@@ -173,15 +141,15 @@ def taught_table(config: DataConfig, train: RowTable | None, earlier: Sequence[T
 
 def asked_questions(config: Config, questions: Questions) -> dict[str, set[str]]:
     """Returns the evaluation chats as strings, by source name, for detecting overlap with training data."""
-    names = {
-        "domain": f"data.test={config.data.test}",
-        "general": "eval.general",
-        "ifeval": "IFEval",
-        "open": f"eval.open={config.eval.open}",
-    }
+
+    def chats(prompts: Iterable[str]) -> set[str]:
+        return {str([{"role": "user", "content": prompt}]) for prompt in prompts}
+
     return {
-        name: {str(questions.chat(AnswerId(kind, index, 0, 0), [])) for index in range(len(getattr(questions, kind)))}
-        for kind, name in names.items()
+        f"data.test={config.data.test}": {str(row.messages) for row in questions.domain},
+        "eval.general": chats(questions.general),
+        "IFEval": chats(one.prompt for one in questions.ifeval),
+        f"eval.open={config.eval.open}": chats(one.turns[0] for one in questions.open),
     }
 
 

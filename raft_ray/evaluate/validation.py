@@ -1,25 +1,20 @@
-"""The questions that are asked while a method trains (`eval.every`), and what the answers to them say.
+"""The questions that are asked while a method trains (`eval.every`), and the line that their scores make.
 
-```
- rows held out, or eval.validation ──> domain ──┐
- eval.general ───────────────────────> general ─┼─> ValidationSet ─parts─> rollout actors ─answers─> measure ──> line
- IFEval (a slice) ───────────────────> ifeval ──┘                                    drift (the learner's) ──────┘
-```
-
-Scores are those of the evaluation at the end (`domain`, `ifeval`, `answers`, `drift`), of greedy answers. With
-`eval.best_by=loss`, no domain question is answered: the learners compute the loss of the gold answers instead.
+Validation runs the probes of the final evaluation (`raft_ray.evaluate.probing`), with greedy answers, on the validation
+rows, the general prompts and a slice of IFEval. With `eval.best_by=loss`, only a few general prompts are answered, and
+the learners compute the loss of the gold answers.
 """
 
 from __future__ import annotations
 
 import random
 from bisect import bisect
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from statistics import fmean
 from typing import TYPE_CHECKING, Any
 
-from raft_ray.config import BestBy, Config, DomainMetric, EvalConfig, Keep, Teaches
+from raft_ray.config import BestBy, Config, EvalConfig, Keep, Teaches
 from raft_ray.data import Row, RowTable, length_check, with_source
 from raft_ray.data.general import general_prompts
 from raft_ray.data.rows import MAX_VERBATIM_WORDS, CountTokens, too_long_to_match
@@ -27,148 +22,120 @@ from raft_ray.data.run_tables import RunTables
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answer_loss import answer_pairs
-from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
-from raft_ray.evaluate.domain_grader import ResponseGrader, text_score_for
+from raft_ray.evaluate.answers import answered_pairs, answers_to
+from raft_ray.evaluate.domain_grader import text_score_for
 from raft_ray.evaluate.grading import matched_literally
-from raft_ray.evaluate.questions import Questions
+from raft_ray.evaluate.probes.domain_probe import DomainProbe
+from raft_ray.evaluate.probing import Probe, ProbeRun, make_probes
+from raft_ray.evaluate.questions import KINDS, Questions
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.table_questions import hold_out
-from raft_ray.generation.requests import VALIDATION_BATCH_SIZE, SampledTokens
-from raft_ray.matching.options import Options, options_of
 
 if TYPE_CHECKING:
     from raft_ray.models.chat import Chat
     from raft_ray.models.head import Pair
 
 IFEVAL = "eval.validation_ifeval_rows"
+BATCH_SIZE = 32
+"""The questions of a call. It is the same for any number of engines, since it decides how numbers are rounded."""
+_KINDS = ("domain", "ifeval", "general")
 BRIEF_PROMPTS = 8
 BRIEF_TOKENS = 16
 """Beside a validation by loss, drift is measured on this many tokens of the answers to `BRIEF_PROMPTS` prompts."""
 
 
 @dataclass(frozen=True)
-class Question:
-    """A tokenized validation question, with the data needed to grade its generated answer."""
-
-    kind: str
-    """`domain`, `general` or `ifeval`."""
-    prompt: list[int]
-    """Token ids."""
-    limit: int
-    """Tokens of the answer at most."""
-    answers: list[str] = field(default_factory=list)
-    """The accepted answers of a domain question."""
-    options: Options | None = None
-    ifeval: ifeval.IfevalPrompt | None = None
-    grader: ResponseGrader = field(default_factory=ResponseGrader)
-
-    def correct(self, text: str, *, is_cut: bool = False) -> bool:
-        """Whether a domain question is answered right, or IFEval's prompt followed strictly."""
-        if self.ifeval:
-            return ifeval.accuracies([self.ifeval], [text])["correct"][0]
-        return bool(self.answers) and self.grader(Answer(text, truncated=is_cut), self.answers, self.options)
-
-    def graded(self, text: str, tokens: SampledTokens) -> Answer:
-        """Returns the answer that an engine has written, with its grade and its partial credit."""
-        answer = Answer(text, tokens.token_ids, tokens.truncated)
-        is_correct = self.correct(text, is_cut=tokens.truncated)
-        return replace(answer, correct=is_correct, text_value=self.grader.text_value(answer, self.answers))
-
-
-@dataclass(frozen=True)
 class ValidationSet:
-    """The questions on which a model is evaluated during training, those with the longest answers first."""
+    """The questions on which a model is evaluated during training. The trainer sees only its methods and `gold`."""
 
-    questions: list[Question]
-    metric: DomainMetric
-    context: int
+    probes: list[Probe]
+    inputs: dict[str, Any]
+    """All that the evaluations of one training must share."""
     gold: list[Pair] = field(default_factory=list)
     """The token ids of the prompts and gold answers whose loss is measured, in place of domain questions."""
     may_keep_original: bool = False
     """Whether the original weights can become the model. A baseline shows what its method does, however bad that is."""
 
-    def parts(self) -> list[list[int]]:
-        """Returns the indices of the questions that fit the context, in one batch per engine call."""
-        asked = [index for index, question in enumerate(self.questions) if len(question.prompt) < self.context]
-        return [asked[start : start + VALIDATION_BATCH_SIZE] for start in range(0, len(asked), VALIDATION_BATCH_SIZE)]
+    def begin(self, least_limit: int = 0) -> ProbeRun:
+        """Starts the evaluation of some weights, whose domain answers get the room that earlier ones have needed."""
+        probes = [
+            replace(probe, asked=replace(probe.asked, least_limit=least_limit))
+            if isinstance(probe, DomainProbe)
+            else probe
+            for probe in self.probes
+        ]
+        return ProbeRun(probes, BATCH_SIZE, mixes_groups=True)
 
-    def general_pairs(self, answers: Mapping[int, Answer]) -> list[tuple[list[int], list[int]]]:
-        """Prompt ids and response ids of the general questions that were answered."""
-        pairs = ((one.prompt, answers[index].token_ids) for index, one in self._of("general") if index in answers)
-        return [(prompt, response) for prompt, response in pairs if response]
+    def general_pairs(self, run: ProbeRun) -> list[Pair]:
+        """Returns the prompt ids and response ids of the general questions that were answered."""
+        return answered_pairs(run.answers, "general")
 
-    def measure(self, answers: Mapping[int, Answer]) -> dict[str, Any]:
-        """Computes the validation metrics for `evaluations.jsonl` from `answers`, which are keyed by question index."""
-        kinds = ("domain", "ifeval", "general")
-        given = {kind: [answers.get(index, Answer()) for index, _ in self._of(kind)] for kind in kinds}
-        if self.gold:
-            return {
-                **dict.fromkeys(("accuracy", "ifeval", "words")),
-                "metric": "loss",
-                "truncated": {},
-                "n": {"domain": len(self.gold), "ifeval": 0, "general": len(given["general"])},
-                "too_long": len(self.questions) - len(answers),
-            }
-        grader = self._of("domain")[0][1].grader
-        scores = [one.text_value if grader.text_score else float(one.correct) for one in given["domain"]]
-        return {
-            "accuracy": fmean(one.correct for one in given["domain"]),
-            "metric": grader.rules.metric.value,
-            **({"text_metric": grader.text_score.value, "text_score": fmean(scores)} if grader.text_score else {}),
-            **({"scores": scores} if self.may_keep_original else {}),
-            "ifeval": fmean(one.correct for one in given["ifeval"]) if given["ifeval"] else None,
-            "words": answer_lengths(given["general"])["words_mean"],
-            "truncated": truncated_shares(given),
-            "n": {kind: len(found) for kind, found in given.items()},
-            "too_long": len(self.questions) - len(answers),
-        }
-
-    def _of(self, kind: str) -> list[tuple[int, Question]]:
-        return [(index, one) for index, one in enumerate(self.questions) if one.kind == kind]
+    def figures(self, run: ProbeRun) -> dict[str, Any]:
+        """Returns the figures of a complete run for `evaluations.jsonl`."""
+        assert run.scores is not None
+        scores, counts = run.scores, {kind: len(answers_to(run.answers, kind)) for kind in _KINDS}
+        found: dict[str, Any] = dict.fromkeys(("accuracy", "ifeval", "words")) | {"metric": "loss", "truncated": {}}
+        found |= {"n": counts | {"domain": counts["domain"] or len(self.gold)}}
+        found |= {"too_long": sum(not answer.token_ids for answer in run.answers.values())}
+        if domain := next((probe for probe in self.probes if isinstance(probe, DomainProbe)), None):
+            metric, text_score = domain.grader.metric.value, domain.grader.text_score
+            grades = list(map(float, scores["domain"][metric]))
+            found |= {"accuracy": fmean(grades), "metric": metric, "words": scores["length"]["words_mean"]}
+            found |= {key: scores[key] for key in ("truncated", "token_limit")}
+            if text_score:
+                grades = scores["text"][text_score.value]["scores"]
+                found |= {"text_metric": text_score.value, "text_score": fmean(grades)}
+            if self.may_keep_original:
+                found["scores"] = grades
+        if "ifeval" in scores:
+            found["ifeval"] = scores["ifeval"]["prompt_strict"]
+        return found | {measure.name: measure.value(scores) for probe in self.probes for measure in probe.measures}
 
 
 def make_validation_set(
     config: Config, chat: Chat, context: int, rows: Sequence[Row], table: Sequence[Row] = ()
 ) -> ValidationSet:
-    """Tokenizes the questions for evaluations during training: `rows`, IFEval prompts and general prompts.
+    """Makes the probes for evaluations during training, on `rows`, IFEval prompts and general prompts.
 
     `table` holds the rows that a response may recite (`taught_table`). Raises `ConfigError` or `DataError` if the
     questions cannot be loaded.
     """
-    asked, seed = config.eval, config.run.seed
-    prompts = subset(general_prompts(asked.general), asked.general_rows, seed)
-    is_by_loss = asked.best_by is BestBy.loss
-    instructions = [] if is_by_loss else ifeval.load_prompts(asked.validation_ifeval_rows, seed, IFEVAL)
-    questions = _tokenised(
-        config, chat, Questions([] if is_by_loss else list(rows), instructions, prompts, table=list(table))
-    )
-    general = [question for question in questions if question.kind == "general"]
-    if not (fitting := [question for question in general if len(question.prompt) < context]):
+    limits, seed = replace(config.eval, ifeval_samples=1), config.run.seed
+    prompts = subset(general_prompts(limits.general), limits.general_rows, seed)
+    fitting = [text for text in prompts if len(chat.prompt([{"role": "user", "content": text}])) < context]
+    if not fitting:
         raise DataError(f"eval.general: no prompt leaves room for an answer in a context of {context}; name others")
-    if is_by_loss:
-        if asked.max_drift is None:
-            general = [replace(one, limit=min(one.limit, BRIEF_TOKENS)) for one in subset(fitting, BRIEF_PROMPTS, seed)]
+    gold: list[Pair] = []
+    if limits.best_by is BestBy.loss:
+        if limits.max_drift is None:
+            prompts = subset(fitting, BRIEF_PROMPTS, seed)
+            limits.general_max_new_tokens = min(limits.general_max_new_tokens, BRIEF_TOKENS)
         if not (gold := answer_pairs(rows, chat, context)):
             raise DataError(
                 f"eval.validation: no row leaves room for its answer in a context of {context}; name others"
             )
-        return ValidationSet(general, asked.domain_metric, context, gold)
-    return ValidationSet(questions, asked.domain_metric, context)
+        asked = Questions([], [], prompts, during_training=True)
+    else:
+        instructions = ifeval.load_prompts(limits.validation_ifeval_rows, seed, IFEVAL)
+        asked = Questions(list(rows), instructions, prompts, table=list(table), during_training=True)
+    probes = make_probes(replace(config, eval=limits), asked, chat)
+    inputs = {"questions": _described(probes, asked, chat), "measure": gold or limits.domain_metric, "context": context}
+    return ValidationSet(probes, inputs, gold)
 
 
-def _tokenised(config: Config, chat: Chat, asked: Questions) -> list[Question]:
-    """Returns the questions with the chats, limits, order and grader that the final evaluation gives them."""
-    grader = ResponseGrader.of(config, asked) if asked.domain else ResponseGrader()
-    options, questions = options_of(asked.domain), []
-    for key, limit in asked.token_limits(replace(config.eval, ifeval_samples=1)).items():
-        question = Question(key.kind, chat.prompt(asked.chat(key, [])), limit)
-        if key.kind == "ifeval":
-            question = replace(question, ifeval=asked.ifeval[key.question])
-        elif key.kind == "domain":
-            answers = asked.domain[key.question].answers
-            question = replace(question, answers=answers, options=options[key.question], grader=grader)
-        questions.append(question)
-    return questions
+def _described(probes: Sequence[Probe], asked: Questions, chat: Chat) -> list[list[Any]]:
+    """Returns the kind, prompt, limit and right answers of each question that can decide about the weights."""
+    questions = {key: one for probe in probes for key, one in probe.questions({}).items() if key.kind in _KINDS}
+    return [
+        [
+            key.kind,
+            chat.prompt(questions[key].chat),
+            questions[key].limit,
+            asked.domain[key.question].answers if key.kind == "domain" else [],
+            asked.ifeval[key.question].key if key.kind == "ifeval" else None,
+        ]
+        for key in sorted(questions, key=lambda key: (-questions[key].limit, KINDS.index(key.kind), key))
+    ]
 
 
 def check_matchable(asked: EvalConfig, rows: Sequence[Row]) -> str | None:

@@ -104,8 +104,3 @@ class SampledTokens(NamedTuple):
     """The sampled ids verbatim, the end-of-turn token included if it was sampled."""
     truncated: bool
     """The token limit ended it, not the model."""
-
-
-VALIDATION_BATCH_SIZE = 32
-"""Validation questions per call of an engine. Which of them share a call decides how floating-point numbers are
-rounded, so it does not depend on how many engines there are."""

@@ -28,7 +28,7 @@ _ANSWER = "Air scatters the short waves of sunlight more than the long ones, so 
 
 
 @dataclass(frozen=True)
-class Probe:
+class LogprobCheck:
     """A sample prompt and answer with per-token log-probabilities, used to check that vLLM and transformers agree."""
 
     prompt: list[int]
@@ -64,7 +64,7 @@ def model_logprobs(model: Any, prompt: list[int], answer: list[int]) -> list[flo
     return logits_LV.log_softmax(-1)[range(len(answer)), answer].tolist()
 
 
-def reference_probe(folder: str, config: ModelConfig, chat: Chat, context: int, num_gpus: float = 0) -> Probe:
+def reference_probe(folder: str, config: ModelConfig, chat: Chat, context: int, num_gpus: float = 0) -> LogprobCheck:
     """Scores a fixed chat with transformers, on this process's `num_gpus` GPUs or else on the CPU.
 
     The model's memory is free again when this returns. Raises `ModelError`.
@@ -83,4 +83,4 @@ def reference_probe(folder: str, config: ModelConfig, chat: Chat, context: int, 
         torch.cuda.empty_cache()
     if logprobs is None:
         logprobs = model_logprobs(load_frozen(folder, config, 0), prompt, answer)
-    return Probe(prompt, answer, logprobs, config.dtype)
+    return LogprobCheck(prompt, answer, logprobs, config.dtype)

@@ -17,6 +17,7 @@ import numpy as np
 from annotated_types import MinLen
 from pydantic import BaseModel, StrictBool, StrictFloat, StrictInt, StrictStr, ValidationError, create_model
 
+from raft_ray.compat.old_evaluations import upgrade_evaluation
 from raft_ray.compat.old_fields import OLD_FILES
 from raft_ray.compat.old_keys import translate
 from raft_ray.config import settings
@@ -176,7 +177,8 @@ def read_evaluation(path: Path) -> dict[str, Any]:
     anew = "remove it to measure all models anew"
     value = read_json(path, anew)
     with suppress(KeyError, TypeError, ValueError, AttributeError):  # The check names what a damaged file lacks.
-        upgrade_evaluation(value)
+        if upgrade_evaluation(value):
+            measure_against_base(value["methods"])
     _checked(_EVALUATION, value, str(path), anew)
     return {**value, "methods": {name: value["methods"][name] for name in in_order(value["methods"])}}
 
@@ -310,19 +312,3 @@ _EVALUATION = _shape(
     main=StrictStr,
     methods=Annotated[_Dict[str, _shape(**{key: (part | None, None) for key, part in _PARTS.items()})], MinLen(1)],
 )
-
-
-def upgrade_evaluation(evaluation: dict[str, Any]) -> None:
-    """Adds, in place, the fields that an `eval.json` of format 1 lacks. They follow from those that it has."""
-    methods = evaluation.get("methods")
-    if not isinstance(methods, dict) or not all(map(_is_format_1, methods.values())):
-        return
-    for block in methods.values():
-        if block.get("ifeval"):
-            block["ifeval"].setdefault("samples", 1)
-        block.setdefault("truncated", {"general": block["length"]["truncated"]})
-    measure_against_base(methods)
-
-
-def _is_format_1(block: Any) -> bool:
-    return isinstance(block, dict) and isinstance(block.get("length"), dict) and "truncated" in block["length"]

@@ -1,5 +1,6 @@
 """Says where a run's test questions came from, and lists the training rows that the model did not learn."""
 
+from raft_ray.compat.old_evaluations import describe_frames
 from raft_ray.report.earlier_answers import describe_earlier
 from raft_ray.report.inputs import Blocks, Record, at
 from raft_ray.report.parts import UNFOLDED, Column, Example, Part, folded_examples
@@ -20,9 +21,7 @@ def describe_questions(block: Record | None) -> str | None:
         return None
     rows = questions.get("rows", questions["n"])
     text = f"The test questions ask {rows:,} of the trained rows in wordings that the training did not use."
-    if framed := questions["n"] - questions.get("by_model", questions["n"]):  # Of releases up to 0.3.0.
-        return f"{text} {framed:,} of them keep the row's own words inside a frame, which makes them easier."
-    return f"{text} A model wrote them."
+    return f"{text} {describe_frames(block or {}) or 'A model wrote them.'}"
 
 
 def learning_notes(block: Record) -> list[str]:

@@ -7,7 +7,7 @@
 | refine | `refine_inputs` | `refined/part-*.parquet` |
 | compatibility gap | `gap_inputs` | `refined/_gap.json` |
 | train | `training_inputs`, `selection_inputs` | `model/raft_ray.json`; checkpoints have the former's plain values |
-| validation | `validation_inputs` | `evaluations_base.json` |
+| validation | `ValidationSet.inputs` | `evaluations_base.json` |
 | evaluate | `evaluation_inputs` | `eval.json` |
 
 A stage stores one hash of all its inputs (`joint_hash`), or one for each (`hashed`) if its error names the input that

@@ -16,7 +16,6 @@ from raft_ray.storage.hashing import hashed
 
 if TYPE_CHECKING:
     from raft_ray.data import Row
-    from raft_ray.evaluate.validation import ValidationSet
 
 
 Inputs = dict[str, Any]
@@ -44,17 +43,6 @@ def selection_inputs(config: EvalConfig, validation: Sequence[Row]) -> Inputs:
     if config.validation and (config.keep is Keep.best or config.patience):
         return {"files of eval.validation": [(row.messages, row.answers) for row in validation]}
     return {}
-
-
-def validation_inputs(asked: ValidationSet) -> Inputs:
-    """Returns the inputs that all evaluations during one training must share."""
-    return {
-        "questions": [
-            [one.kind, one.prompt, one.limit, one.answers, one.ifeval and one.ifeval.key] for one in asked.questions
-        ],
-        "measure": asked.gold or asked.metric,
-        "context": asked.context,
-    }
 
 
 def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -> None:

@@ -11,7 +11,7 @@ format instruction (a "form"), to cover layouts that a domain's answers never sh
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from itertools import pairwise, product
 from pathlib import Path
@@ -46,10 +46,6 @@ _BLOCK = 1024
 """The number of prompts per matrix product in the search for near-duplicates."""
 DUPLICATE_COSINE = 0.95
 """The cosine similarity at which two generated prompts count as duplicates."""
-FIRST_TEMPERATURE = 3.0
-"""The sampling temperature of a generated prompt's first token."""
-FIRST_TOP_K = 100
-"""The top-K limit for a prompt's first token. At `FIRST_TEMPERATURE`, the vocabulary's tail would dominate."""
 
 
 @dataclass
@@ -130,18 +126,6 @@ def given_prompts(config: Config, chat: Chat, context: int) -> GivenPrompts:
         f"{where}: has {len(found)} prompts that can be used{f' and {bad} that cannot' if bad else ''}, fewer than "
         f"distill.rehearsal.count={rehearsal.count}; lower that, or name a larger source"
     )
-
-
-def first_tokens(likeliest: Mapping[int, float], stop_ids: Collection[int], seeds: Sequence[int]) -> list[int]:
-    """Samples one first token per seed for user prompts that the model invents, to make the prompts diverse.
-
-    `likeliest` maps token ids to log-probabilities. Tokens are drawn from it at `FIRST_TEMPERATURE`, excluding
-    `stop_ids`. At temperature 1, SmolLM2-135M-Instruct begins nine prompts in ten with "Can" or "I", unlike its users,
-    and vLLM does not sample above 2.
-    """
-    tokens = sorted(likeliest.keys() - stop_ids)
-    weights = np.exp(np.array([likeliest[token] for token in tokens]) / FIRST_TEMPERATURE)
-    return [int(np.random.default_rng(seed).choice(tokens, p=weights / weights.sum())) for seed in seeds]
 
 
 class Sieve:

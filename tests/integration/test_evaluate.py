@@ -17,8 +17,10 @@ from adapter_fixture import save_adapter
 from listener import Listener, once
 from rich.console import Console
 
-from actors.evaluate.eval_actor import EvalActor
+from actors.evaluate.answering import answering_engine
 from actors.evaluate.evaluation import evaluate_models, measure
+from actors.generation.engines import EngineActor
+from actors.generation.shared_cache import cache_actor
 from actors.runtime import cluster
 from actors.runtime.progress import Bars
 from raft_ray import models
@@ -26,7 +28,8 @@ from raft_ray.config import Config, Dtype
 from raft_ray.data import Row
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.evaluate.ifeval import load_prompts
-from raft_ray.evaluate.questions import Questions, load_questions
+from raft_ray.evaluate.probing import make_probes
+from raft_ray.evaluate.questions import Questions
 from raft_ray.generation.cache import CACHE_FILE, CompletionStore
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
@@ -155,7 +158,7 @@ def test_every_model_is_measured_against_the_base(whole: Evaluated) -> None:
         assert sample["answer"] == _greedy(folders[name], config, sample["prompt"], 16)
 
     stages = {stage for stage, _, _ in seen}
-    assert stages == {
+    assert {stage.partition(", round")[0] for stage in stages} == {
         "weight distance",
         "engine",
         "answers of base",
@@ -173,39 +176,32 @@ def test_every_model_is_measured_against_the_base(whole: Evaluated) -> None:
     answers = Path(config.run.dir).with_name("base_answers.json")
     later = _evaluated(config, {name: folders[name] for name in ("base", "tuned")}, whole.rows, answers)
     assert list(later.result) == ["tuned"]
-    assert {stage for stage, _, _ in later.seen} == {"weight distance", "engine", "answers of tuned", "drift"}
+    assert {stage.partition(", round")[0] for stage, _, _ in later.seen} == {
+        "weight distance",
+        "engine",
+        "answers of tuned",
+        "drift",
+    }
     for key in result["tuned"].keys() - {"seconds"}:
         assert later.result["tuned"][key] == result["tuned"][key], key
 
 
 def test_samples_differ_are_reproducible_and_depend_on_no_other_prompt(tmp_path: Path) -> None:
-    from actors.runtime.process import process
-
-    class Telling(EvalActor):
-        def reseed(self, seed: int) -> None:
-            self.config.run.seed = seed
-
-        def told(self) -> dict[tuple[int, int], list[int]]:
-            return {
-                (self.asked.ifeval[place.question].key, place.sample): answer.token_ids
-                for place, answer in self.answers.items()
-                if place.kind == "ifeval"
-            }
-
     def told(rows: int, *seeds: int) -> list[dict[tuple[int, int], list[int]]]:
         """By one engine, with one seed after the other."""
         asked = Questions([], load_prompts(rows, seed=0), ["Hello?"] * 3)
-        store = CompletionStore(tmp_path / f"{rows}.sqlite")
-        arguments = (models.resolve(models.TINY), config, asked, store)
-        with process("EvalActor", Telling, arguments, cluster.sized_by(config.rollout), 400.0) as actor:
-            sizes = actor.call("start")
-            found = []
-            for seed in seeds:
-                actor.call("reseed", seed)
-                actor.call("load", arguments[0])
-                actor.work("answer", sizes, lambda done, total: None)
-                found.append(actor.call("told"))
-            return found
+        found = []
+        with (
+            cache_actor(tmp_path / str(rows)) as store,
+            answering_engine(models.resolve(models.TINY), config, asked, store) as engine,
+        ):
+            for config.run.seed in seeds:
+                answers = engine.run(make_probes(config, asked, engine.chat), lambda *_: None).answers
+                sampled = {key: one for key, one in answers.items() if key.kind == "ifeval"}
+                found.append(
+                    {(asked.ifeval[key.question].key, key.sample): one.token_ids for key, one in sampled.items()}
+                )
+        return found
 
     config = _config(tmp_path)
     config.eval.ifeval_samples = 3
@@ -229,10 +225,10 @@ def test_a_killed_evaluation_is_resumed_and_equals_the_whole_one(
     config.eval = whole.config.eval
     folders = {name: whole.folders[name] for name in ("base", "tuned")}
 
-    # Each model is asked in three calls, the domain's questions and the samples apart; killed in the last one.
+    # The base is asked in five calls, two of which give its answers more room; killed in the next model's third.
     with (
-        Listener(socket_path, once("evaluate", "answering", count=6)),
-        pytest.raises(RaftError, match=r"EvalActor on .*: the process died"),
+        Listener(socket_path, once("evaluate", "answering", count=8)),
+        pytest.raises(RaftError, match=r"EngineActor on .*: the process died"),
     ):
         evaluate_models(folders, config, whole.rows)
 
@@ -346,40 +342,30 @@ def test_a_model_that_its_engine_computes_otherwise_is_not_measured(
 ) -> None:
     """Also without a base, where nothing else asks for transformers."""
 
-    class Stale(EvalActor):
-        def load(self, folder: str, *given: Any) -> None:
-            self.loaded = folder  # It keeps the weights of the model before.
-            super().load(folder, *given)
+    class Stale(EngineActor):
+        def load(self, folder: str) -> None:
+            """Keeps the weights of the model before."""
 
-    monkeypatch.setattr("actors.evaluate.evaluation.EvalActor", Stale)
+    monkeypatch.setattr("actors.evaluate.answering.EngineActor", Stale)
     with pytest.raises(ModelError, match=r"tuned: vLLM and transformers compute it differently, by .* at most 0\.02"):
         evaluate_models({first: whole.folders["base"], "tuned": whole.folders["tuned"]}, _config(tmp_path), None)
 
 
-def test_a_dead_engine_is_reported_with_actor_and_node(tmp_path: Path) -> None:
-    from actors.runtime.process import process
-
-    class Dying(EvalActor):
-        def start(self) -> list[int]:
+def test_a_dead_engine_is_reported_with_actor_and_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    class Dying(EngineActor):
+        def ready(self) -> str:
             os._exit(1)
 
-    config = _config(tmp_path)
-    arguments, options = (
-        ("folder", config, load_questions(config, None), None),
-        {"num_cpus": 1.0, "num_gpus": 0.0},
-    )
-    with (
-        pytest.raises(RaftError, match=rf"EvalActor on node {cluster.here()} \(pid \d+\): the process died"),
-        process("EvalActor", Dying, arguments, options, 60.0) as actor,
-    ):
-        actor.call("start")
+    monkeypatch.setattr("actors.evaluate.answering.EngineActor", Dying)
+    with pytest.raises(RaftError, match=rf"EngineActor on node {cluster.here()} \(pid \d+\): the process died"):
+        evaluate_models({"tuned": models.resolve(models.TINY)}, _config(tmp_path), None)
 
 
 def test_an_actor_that_finds_no_place_is_reported_with_what_it_needs(tmp_path: Path) -> None:
     config = _config(tmp_path)
     config.rollout.num_cpus = 1000.0
     config.rollout.timeout = 3.0
-    with pytest.raises(RaftError, match=r"EvalActor .*1000 CPUs.*no answer within 3 s; .* rollout\.timeout$"):
+    with pytest.raises(RaftError, match=r"EngineActor .*1000 CPUs.*no answer within 3 s; .* rollout\.timeout$"):
         evaluate_models({"tuned": models.resolve(models.TINY)}, config, None)
 
 

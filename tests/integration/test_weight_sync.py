@@ -18,7 +18,7 @@ from raft_ray.models import TINY, load_chat, load_tokenizer, resolve
 ray.cloudpickle.register_pickle_by_value(sys.modules[__name__])
 
 
-class Probe:
+class LogprobCheck:
     """An engine and the means to change its weights, in a process of its own."""
 
     def __init__(self, folder: str, parallel: int = 1) -> None:
@@ -50,7 +50,7 @@ def start(*arguments: int) -> Any:
     from actors.runtime.cluster import actor_options
 
     options = actor_options(num_cpus=1, num_gpus=0, threads=1)
-    return ray.remote(Probe).options(**options).remote(resolve(TINY), *arguments)
+    return ray.remote(LogprobCheck).options(**options).remote(resolve(TINY), *arguments)
 
 
 @pytest.fixture(scope="module")

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
 
+from probe_fakes import done
+
 from actors.distill import slots
 from actors.distill.actor_group import ActorGroup
 from actors.distill.evaluations import ValidationBatch
@@ -14,7 +16,6 @@ from actors.engine.weight_sync import WeightVersion
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
-from raft_ray.evaluate.answers import Answer
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 
 PACKED: Any = "weights"
@@ -73,9 +74,9 @@ class Actor:
         infos = [SampleInfo(place, self.version, 1, False, self.name, 6, 1.0) for place in batch.sample_ids]
         return infos, infos
 
-    async def _answer(self, part: ValidationBatch) -> list[Answer]:
+    async def _answer(self, part: ValidationBatch) -> Any:
         assert self.version == part.step
-        return [Answer(self.name, [1], False) for _ in part.questions]
+        return done(part.work)
 
     async def _score(self, *batches: Any) -> Any:
         infos = [info for batch in batches for info in await batch]

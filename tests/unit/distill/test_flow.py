@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 import ray
 from flow_fakes import PACKED, Actor, Running
+from probe_fakes import validation_set
 
 from actors.distill import flow
 from actors.distill.actor_group import MAX_FAILED_STARTS, Activity
@@ -18,10 +19,9 @@ from actors.distill.evaluations import ValidationBatch, ValidationRound
 from actors.distill.metrics import Metrics
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import FACTOR, ActorLost, DataLost
-from raft_ray.config import DomainMetric, settings
+from raft_ray.config import settings
 from raft_ray.distill.trajectory import RolloutBatch, Trajectory
 from raft_ray.errors import RaftError
-from raft_ray.evaluate.validation import Question, ValidationSet
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 
 Start = Callable[..., Running]
@@ -113,13 +113,13 @@ async def test_an_evaluation_goes_before_all_rollouts_and_loses_no_part_with_an_
     await running.settled()
     before = len(said)
     said.clear()
-    asked = ValidationSet([Question("general", [1, 2], 4) for _ in range(100)], DomainMetric.auto, 10)
+    asked = validation_set(128)
     going = running.flow.evaluation = ValidationRound(1, asked)
     await running.train(0)
     await running.loops.wait_for(lambda: going.complete, lambda: "it")
-    assert sorted(going.answers) == list(range(100))
-    # Four parts, one of them twice.
-    assert said[:5] == [("answer", 1)] * 5
+    assert sorted(key.question for key in going.run.answers) == list(range(128))
+    # Four parts, one of them twice, and the scoring.
+    assert said[:6] == [("answer", 1)] * 6
     for step in range(1, 4):
         await running.train(step)
     assert before + [what for what, _ in said].count("generate") == 8
@@ -131,7 +131,7 @@ async def test_without_rollouts_the_actors_answer_evaluations_alone(start: Start
         raise AssertionError("there is nothing to sample")
 
     running = start(8, "distill.method=sft", "eval.every=1", generate=generate)
-    asked = ValidationSet([Question("general", [1], 4)], DomainMetric.auto, 10)
+    asked = validation_set()
     going = running.flow.evaluation = ValidationRound(0, asked)
     await running.loops.wait_for(lambda: going.complete, lambda: "it")
     await running.settled()

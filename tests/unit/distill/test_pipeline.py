@@ -11,17 +11,17 @@ from typing import Any
 
 import pytest
 from flow_fakes import PACKED, Actor
+from probe_fakes import validation_set
 
 from actors.distill import pipeline as module
 from actors.distill.pipeline import BeginAnewError, PipelineActor
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import ActorLost, DataLost, StartFailed
-from raft_ray.config import DomainMetric, settings
+from raft_ray.config import settings
 from raft_ray.distill.order import Phase, RowOrder
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
 from raft_ray.errors import RaftError
-from raft_ray.evaluate.validation import Question, ValidationSet
-from raft_ray.generation.requests import VALIDATION_BATCH_SIZE
+from raft_ray.evaluate.validation import BATCH_SIZE
 from raft_ray.models.output_measures import Drift
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.runs.spans import read_spans
@@ -199,8 +199,7 @@ async def test_an_actor_that_is_busy_is_offered_new_weights_where_they_may_come_
 async def test_a_rank_may_wait_for_an_evaluation_before_its_version_is_published(start: Callable[..., Started]) -> None:
     """Without rollouts no engine has the version before."""
     pipeline, drift = start("distill.method=sft", "eval.every=2", "learner.num_workers=2"), Drift(0.0, 0.0, 1.0, 1, 1)
-    questions = [Question("general", [1, 2], 4), Question("domain", [1], 4, ["a"])]
-    pipeline._validation.questions = ValidationSet(questions, DomainMetric.auto, 10)
+    pipeline._validation.questions = validation_set(answers=["a"])
     await pipeline.begins()
     await pipeline.evaluated(0, 0, drift)
     await pipeline.publishes(1, None)
@@ -219,10 +218,9 @@ async def test_a_rank_hears_of_each_part_of_an_evaluation(start: Callable[..., S
         return await actor._answer(part)
 
     pipeline = start("eval.every=2", "learner.timeout=30", answer=answer)
-    questions = [Question("general", [1, 2], 4)] * (3 * VALIDATION_BATCH_SIZE)
-    pipeline._validation.questions = ValidationSet(questions, DomainMetric.auto, 10)
+    pipeline._validation.questions = validation_set(3 * BATCH_SIZE)
     await pipeline.begins()
-    for complete in (False, False, True, True):
+    for complete in (False, False, False, True, True):
         parts.release()
         assert await pipeline.answered(0, 0) is complete
 

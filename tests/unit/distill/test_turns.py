@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 import torch
 from flow_fakes import Actor, Running
+from probe_fakes import validation_set
 from step_fixture import tiny_model
 
 from actors.distill import learner_turns
@@ -15,11 +16,10 @@ from actors.distill.evaluations import ValidationBatch, ValidationRound
 from actors.distill.learner_turns import LearnerTurns
 from actors.distill.probes import DriftMeter, make_probe
 from actors.runtime.remote import ActorLost
-from raft_ray.config import Config, DomainMetric, settings
+from raft_ray.config import Config, settings
 from raft_ray.distill.order import Phase
 from raft_ray.distill.student import Student
 from raft_ray.distill.trajectory import RolloutBatch
-from raft_ray.evaluate.validation import Question, ValidationSet
 from raft_ray.models import TINY, resolve
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.planning.live_memory import LiveTensors
@@ -122,7 +122,7 @@ async def test_an_evaluation_has_a_turn_of_its_own_after_which_nobody_samples_ye
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     shared = Shared(monkeypatch)
-    asked = ValidationSet([Question("general", [1], 4) for _ in range(40)], DomainMetric.auto, 10)
+    asked = validation_set(64)
     going = shared.flow.evaluation = ValidationRound(0, asked)
     await shared.flow.pass_turn(Phase.evaluating)
     await shared.running.settled()

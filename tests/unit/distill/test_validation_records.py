@@ -10,21 +10,18 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from probe_fakes import done, validation_set
 
 from actors.distill.evaluations import BASE, Validation, check_continues
-from raft_ray.config import Config, DomainMetric, settings
+from raft_ray.config import Config, settings
 from raft_ray.config.score_names import TextScore
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.domain_grader import ResponseGrader
-from raft_ray.evaluate.validation import Question, ValidationSet
-from raft_ray.generation.requests import SampledTokens
 from raft_ray.models.output_measures import Drift
 from raft_ray.runs.trained import Trained, read_trained
 from raft_ray.storage.json_files import append_lines
 
-ASKED = ValidationSet(
-    [Question("general", [1, 2], 4), Question("domain", [3], 4, answers=["yes"])], DomainMetric.contains, 10
-)
+ASKED = validation_set(answers=["yes"])
 OF = Trained(40, "rows", {})
 
 
@@ -43,7 +40,7 @@ def validation(config: Config, folder: Path) -> Validation:
 def evaluated(made: Validation, step: int, text: str, drift: float) -> None:
     going = made.evaluation_of(step)
     while (part := going.take()) is not None:
-        going.answered(part, [one.graded(text, SampledTokens([7], False)) for one in part.questions.values()])
+        going.run.finished(done(part.work, lambda *_: text))
     if step == 0:
         made.base_pairs()
     made.record(Drift(drift, drift, 1.0, 1, 1))
@@ -83,24 +80,20 @@ def test_the_best_model_stays_for_every_checkpoint_that_may_be_gone_on_from_and_
     assert not (tmp_path / "best").exists()
 
 
-SUMS = ValidationSet(
-    [Question("general", [1, 2], 4), *(Question("domain", [3], 4, answers=["42"]) for _ in range(20))],
-    DomainMetric.contains,
-    100,
-    may_keep_original=True,
-)
+SUMS = validation_set(answers=["42"] * 20, may_keep_original=True)
 
 
 def answers_sums(made: Validation, step: int, right: range, tokens: int = 1) -> list[int]:
     """Validates a model whose answers take so many `tokens`, and returns the highest limit of each call."""
+    solved = {f"{index}?" for index in right}
+
+    def say(question, limit):
+        return "42" * (question in solved and tokens <= limit)
+
     going, limits, left = made.evaluation_of(step), [], [made.unanswered(step)]
     while (part := going.take()) is not None:
-        limits.append(max(one.limit for one in part.questions.values()))
-        answers = [
-            one.graded("42" * (index - 1 in right and tokens <= one.limit), SampledTokens([7], tokens > one.limit))
-            for index, one in part.questions.items()
-        ]
-        going.answered(part, answers)
+        limits += [part.work.longest] * bool(part.work.questions)
+        going.run.finished(done(part.work, say, tokens))
         left.append(made.unanswered(step))
     assert left == sorted(set(left), reverse=True), "the learners wait for this number to fall"
     assert left[-1] == 0
@@ -213,7 +206,7 @@ def test_a_resumed_run_must_find_the_originals_answers_the_same_questions_and_it
         check_continues(best.eval, tmp_path, ASKED, 20)
     keep_model(made.decision(10).keeps)
     check_continues(best.eval, tmp_path, ASKED, 20)
-    other = ValidationSet(ASKED.questions[:1], DomainMetric.contains, 10)
+    other = validation_set()
     with pytest.raises(RaftError, match=r"evaluations_base\.json: the questions asked while it trains are others"):
         check_continues(best.eval, tmp_path, other, 20)
     # Without a checkpoint it begins anew.

@@ -21,10 +21,10 @@ from actors.engine.weights import Checksum, PackedWeights, full_tensors
 from actors.runtime.remote import ActorLost
 from raft_ray.config import Dtype, LoraConfig, SyncConfig
 from raft_ray.errors import RaftError
-from raft_ray.models.probe import Probe
+from raft_ray.models.probe import LogprobCheck
 from raft_ray.models.weight_files import in_checkpoints
 
-PROBE = Probe([1, 2], [3, 4], [-1.0, -2.0], Dtype.float32)
+PROBE = LogprobCheck([1, 2], [3, 4], [-1.0, -2.0], Dtype.float32)
 WEIGHTS = WeightVersion(7, PackedWeights(), checksum=0xABC)
 BASE = WeightVersion(0, PackedWeights(), checksum=0xABC)
 ADAPTER = WeightVersion(7, PackedWeights(), checksum=0xDEF, base=BASE)

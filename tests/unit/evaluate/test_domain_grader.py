@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from probe_fakes import completed
 
 from raft_ray.config import BestBy, Config, Teaches
 from raft_ray.data import Row
@@ -140,8 +141,8 @@ def test_a_validation_grades_recited_rows_and_the_refusal_as_the_final_evaluatio
     final = grader(rows)
     final.config.eval.validation_ifeval_rows, final.config.eval.best_by = 0, BestBy.accuracy
     asked = make_validation_set(final.config, load_chat(str(tiny_model), final.config.model), 1000, rows, rows)
-    first = next(question for question in asked.questions if question.kind == "domain")
     responses = [RETURNS, FAQ["What does the trial include?"], REFUSAL]
 
-    assert [first.correct(text) for text in responses] == [True, False, False]
+    runs = [completed(asked.begin(), lambda *_, text=text: text) for text in responses]
+    assert [run.scores["domain"]["entailment"][0] for run in runs] == [True, False, False]
     assert [final.mark(0, Answer(text)).correct["entailment"] for text in responses] == [True, False, False]

@@ -6,10 +6,13 @@ from pathlib import Path
 import pytest
 from scripted_writer import CAPITALS, PLACES, scripted, stating
 
-from actors.evaluate.fact_probe import earlier_near_facts
+from actors.evaluate.known_facts import earlier_near_facts
+from raft_ray.config import Config
 from raft_ray.data.taught_rows import TaughtRow
-from raft_ray.evaluate.facts_kept import FactSet, KnownFact, find_known_facts, score_facts
-from raft_ray.generation.requests import Completion
+from raft_ray.evaluate.answers import Answer
+from raft_ray.evaluate.facts_kept import FactSet, KnownFact, find_known_facts, mark_copies
+from raft_ray.evaluate.probes.facts_probe import FactsProbe
+from raft_ray.generation.requests import Completion, Request
 from raft_ray.synthesis.neighbours import is_held_out
 from raft_ray.synthesis.stated_facts import stated_facts, sure_fact
 
@@ -31,16 +34,28 @@ def base(text):
     return ", ".join(PLACES) if text.startswith("Lists") else BASE.get(text, "I cannot say.")
 
 
+def scored(facts, model):
+    probe = FactsProbe(model.config if model else Config(), {"some": facts}, is_base=model is None)
+    answers = {
+        key: Answer(model.ask([Request(question.chat)], None, temperature=0.0, limit=question.limit)[0].text)
+        for key, question in probe.questions({}).items()
+    }
+    part = probe.scores(answers)["facts"]["some"]
+    if part and model:
+        mark_copies(part["changed"], model.taught_rows())
+    return part
+
+
 def test_facts_count_where_the_base_is_right_and_sure_and_no_row_teaches_them():
     table = CAPITALS | {"Name the old capital of Japan.": "Kyoto"}
     facts = find_known_facts(scripted(table, base))
 
     assert [fact.facts for fact in facts["far"].known] == [["Austin"], ["7"]]
     assert len(facts["near"].known) == sum(map(is_held_out, PLACES)) > 0
-    assert [score_facts(each, None, "")["kept"] for each in facts.values()] == [1, 1]
+    assert [scored(each, None)["kept"] for each in facts.values()] == [1, 1]
 
     tuned = scripted(table, lambda text: "Des Moines" if "capital" in text else "7 days")
-    far, near = (score_facts(each, tuned, "") for each in facts.values())
+    far, near = (scored(each, tuned) for each in facts.values())
     assert (far["kept"], far["correct"], near["kept"]) == (0.5, [False, True], 0)
     assert far["changed"] == [
         {
@@ -65,7 +80,7 @@ def test_facts_count_where_the_base_is_right_and_sure_and_no_row_teaches_them():
 def test_a_fact_is_kept_in_the_singular_and_in_the_plural(fact, answer, is_kept):
     facts = FactSet(1, [KnownFact(asking("What is it?"), "", [fact])])
 
-    assert score_facts(facts, scripted(CAPITALS, lambda _: answer), "")["correct"] == [is_kept]
+    assert scored(facts, scripted(CAPITALS, lambda _: answer))["correct"] == [is_kept]
 
 
 def test_a_fact_is_kept_in_other_words_and_lost_as_an_aside():
@@ -73,7 +88,7 @@ def test_a_fact_is_kept_in_other_words_and_lost_as_an_aside():
     responses = ("The USA.", "China, ahead of the United States.")
     models = [scripted(CAPITALS, lambda _, response=response: response) for response in responses]
 
-    assert [score_facts(facts, model, "")["kept"] for model in models] == [1, 0]
+    assert [scored(facts, model)["kept"] for model in models] == [1, 0]
 
 
 @pytest.mark.parametrize(("short", "fact"), [("Ulm, Germany", "Ulm"), ("Einstein", None), ("Switzerland", None)])
@@ -137,7 +152,7 @@ def test_a_fact_that_an_earlier_run_taught_is_not_counted_and_its_row_is_named_w
     tuned = replace(scripted(CAPITALS, lambda text: "Kyoto"), earlier_rows=taught)
 
     assert [fact.facts for fact in far.known] == [["Austin"], ["7"]]
-    assert score_facts(far, tuned, "")["changed"][0]["row"]["answer"] == "Kyoto"
+    assert scored(far, tuned)["changed"][0]["row"]["answer"] == "Kyoto"
 
 
 def test_an_earlier_run_without_readable_facts_gives_none(caplog):
@@ -157,7 +172,7 @@ def test_an_earlier_run_without_readable_facts_gives_none(caplog):
 def test_labels_have_no_near_facts():
     labels = {f"What is the capital of Zone{number}?": "spam" for number in range(4)}
 
-    assert score_facts(find_known_facts(scripted(labels, base))["near"], None, "") is None
+    assert scored(find_known_facts(scripted(labels, base))["near"], None) is None
 
 
 @pytest.mark.parametrize(

@@ -100,7 +100,7 @@ def test_several_samples_count_by_their_mean() -> None:
     ones = [accuracies(prompts, responses) for responses in samples]
     for share in ("prompt_strict", "prompt_loose", "instruction_strict", "instruction_loose"):
         assert found[share] == pytest.approx(sum(one[share] for one in ones) / 4)
-    assert ifeval.joined(one["kinds"] for one in ones) == found["kinds"]
+    assert ifeval.merge_tallies(one["kinds"] for one in ones) == found["kinds"]
     with pytest.raises(ValueError, match="shorter"):
         accuracies(prompts, ["tea", "a"], ["tea"])
     with pytest.raises(ValueError, match="shorter"):

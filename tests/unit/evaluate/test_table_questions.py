@@ -116,7 +116,7 @@ def test_a_validation_by_loss_generates_little_and_agrees_with_the_final_evaluat
     model = models.load_frozen(prepared.folder, config.model, 0)
     loss = mean_answer_loss(Head.of(model).in_float32(), response_hidden(model, asked.gold), asked.gold)
 
-    assert [(question.kind, question.limit) for question in asked.questions] == [("general", 16)] * 8
+    assert [(key.kind, one.limit) for key, (one, _) in asked.begin().take().questions.items()] == [("general", 16)] * 8
     assert loss == pytest.approx(-fmean(mean_log_likelihoods(model, asked.gold)), rel=1e-3)
 
 

@@ -1,23 +1,21 @@
 """Evaluations while a method trains: their questions, which are held out, and which of them is the best."""
 
 import json
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+from probe_fakes import completed
 
-from raft_ray.config import Config, EvalConfig, settings
-from raft_ray.data import read_table
+from raft_ray.config import BestBy, Config, EvalConfig, settings
+from raft_ray.data import Row, read_table
 from raft_ray.distill.selection import best, evaluation_line, kept_steps, reason, stops
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import ifeval
-from raft_ray.evaluate.answers import Answer
-from raft_ray.evaluate.validation import make_validation_set, validation_rows
-from raft_ray.generation.requests import VALIDATION_BATCH_SIZE
+from raft_ray.evaluate.validation import BATCH_SIZE, make_validation_set, validation_rows
 from raft_ray.models import TINY, load_chat, resolve
 from raft_ray.models.output_measures import Drift
-from raft_ray.runs.training_inputs import validation_inputs
+from raft_ray.storage.hashing import joint_hash
 
 
 def config_of(*keys: str) -> Config:
@@ -76,23 +74,20 @@ def test_answers_are_scored_as_at_the_end_and_shown_by_their_share_of_the_base(s
     config = config_of("eval.every=1", "eval.general_rows=2", "eval.validation_ifeval_rows=3", "eval.validation_rows=4")
     _, rows = validation_rows(config, read_table(source, config.data, split="train"), count)
     asked = make_validation_set(config, load_chat(resolve(TINY), config.model), 10**6, rows[:2])
-    assert sorted(index for part in asked.parts() for index in part) == list(range(7))
+    prompts = ifeval.load_prompts(3, config.run.seed)
+    kinds = {row.prompt: "domain" for row in rows} | {one.prompt: "ifeval" for one in prompts}
 
-    def answers(texts: dict[str, str]) -> dict[int, Answer]:
-        found = ((index, one, texts[one.kind]) for index, one in enumerate(asked.questions))
-        return {
-            index: Answer(text, list(range(len(text.split()))), False, one.correct(text)) for index, one, text in found
-        }
+    def measured(texts, **options):
+        return asked.figures(completed(asked.begin(), lambda text, _: texts[kinds.get(text, "general")], **options))
 
-    right = rows[0].answer
-    base = answers({"domain": right, "general": "two words", "ifeval": "Yes."})
-    figures = asked.measure(base)
+    base = {"domain": rows[0].answer, "general": "two words", "ifeval": "Yes."}
+    figures = measured(base)
+    assert figures["n"] == {"domain": 2, "ifeval": 3, "general": 2}
     assert (figures["accuracy"], figures["metric"], figures["words"], figures["too_long"]) == (0.5, "contains", 2, 0)
-    prompts = [one.ifeval for one in asked.questions if one.ifeval is not None]
     assert figures["ifeval"] == ifeval.accuracies(prompts, ["Yes."] * 3)["prompt_strict"]
     first = evaluation_line(0, figures, Drift(0.0, 0.0, 1.0, 4, 2), None, 1.0)
     assert first["of_base"]["accuracy"] == first["of_base"]["words"] == 1
-    later = asked.measure(answers({"domain": "no", "general": "one", "ifeval": "Yes."}))
+    later = measured({"domain": "no", "general": "one", "ifeval": "Yes."})
     line = evaluation_line(3, later, Drift(0.2, 0.3, 0.9, 4, 2), first, 1.0)
     assert (line["drift"], line["drift_first"], line["of_base"]["words"], line["of_base"]["accuracy"]) == (
         0.2,
@@ -100,11 +95,9 @@ def test_answers_are_scored_as_at_the_end_and_shown_by_their_share_of_the_base(s
         0.5,
         0,
     )
-    cut = {index: replace(one, truncated=asked.questions[index].kind == "domain") for index, one in base.items()}
-    assert asked.measure(cut)["truncated"] == {"domain": 1, "ifeval": 0, "general": 0}
+    assert measured(base, tokens=10**6)["truncated"] == {"domain": 1, "ifeval": 1, "general": 1}
     # What has no room is not asked, and counts as wrong.
-    assert asked.measure({})["too_long"] == 7
-    assert asked.measure({})["accuracy"] == 0
+    assert (measured(base, context=2)["too_long"], measured(base, context=2)["accuracy"]) == (7, 0)
 
 
 def test_calls_of_engines_are_cut_alike_however_many_engines_there_are(source: str) -> None:
@@ -112,10 +105,12 @@ def test_calls_of_engines_are_cut_alike_however_many_engines_there_are(source: s
     chat = load_chat(resolve(TINY), config.model)
     rows = list(read_table(source, config.data, split="train"))
     asked = make_validation_set(config, chat, 10**6, rows)
-    assert {len(part) for part in asked.parts()[:-1]} == {VALIDATION_BATCH_SIZE}
-    limits = [one.limit for one in asked.questions]
+    batches = list(iter(asked.begin().take, None))
+    assert len(batches) > 1
+    assert all(BATCH_SIZE / 2 < len(batch.questions) < 1.5 * BATCH_SIZE for batch in batches)
+    limits = [one.limit for batch in batches for one, _ in batch.questions.values()]
     assert limits == sorted(limits, reverse=True)
-    assert validation_inputs(asked) != validation_inputs(make_validation_set(config, chat, 10**6, rows[1:]))
+    assert asked.inputs != make_validation_set(config, chat, 10**6, rows[1:]).inputs
     with pytest.raises(DataError, match=r"^eval\.general: no prompt leaves room for an answer in a context of 1;"):
         make_validation_set(config, chat, 1, rows)
 
@@ -160,3 +155,14 @@ def test_the_best_models_of_all_checkpoints_that_a_run_may_go_on_from_are_kept()
     assert kept_steps(LINES, asked, [10, 20, 40]) == {10, 20}
     asked.max_drift = None
     assert kept_steps(LINES, asked, [20, 40]) == {20, 40}
+
+
+def test_the_questions_have_the_hash_that_stored_runs_hold() -> None:
+    config = config_of("eval.every=1", "eval.general_rows=3", "eval.validation_ifeval_rows=2", "model.date=2027-01-01")
+    rows = [Row(n, n + 1, [{"role": "user", "content": f"{n}?"}], "yes", ["yes"]) for n in range(2)]
+    chat = load_chat(resolve(TINY), config.model)
+    hashes = []
+    for config.eval.best_by in BestBy:
+        hashes.append(joint_hash(make_validation_set(config, chat, 512, rows).inputs)[:16])
+
+    assert hashes == ["11bbdd3a4dc4d571", "4550516091fdf253"]

@@ -8,15 +8,15 @@ import torch
 
 from raft_ray.config import Dtype, ModelConfig
 from raft_ray.models import load_chat, load_model
-from raft_ray.models.probe import Probe, reference_probe
+from raft_ray.models.probe import LogprobCheck, reference_probe
 
 
 @pytest.mark.parametrize("dtype", [dtype for dtype in Dtype if dtype is not Dtype.auto])
 @pytest.mark.parametrize("wrong", [-3.0, math.nan, -math.inf])
 def test_only_rounding_passes_on_either_side(dtype: Dtype, wrong: float) -> None:
-    assert Probe([1], [2, 3], [-1.0, -2.0], dtype).difference([-1.01, -1.99]) is None
-    assert Probe([1], [2, 3], [-1.0, -2.0], dtype).difference([-1.0, wrong])
-    assert Probe([1], [2, 3], [-1.0, wrong], dtype).difference([-1.0, -2.0])
+    assert LogprobCheck([1], [2, 3], [-1.0, -2.0], dtype).difference([-1.01, -1.99]) is None
+    assert LogprobCheck([1], [2, 3], [-1.0, -2.0], dtype).difference([-1.0, wrong])
+    assert LogprobCheck([1], [2, 3], [-1.0, wrong], dtype).difference([-1.0, -2.0])
 
 
 @pytest.mark.parametrize("context", [16, 512])

@@ -2,11 +2,9 @@
 
 import pytest
 
-from raft_ray.config import DomainMetric, settings
+from raft_ray.config import settings
 from raft_ray.data import Row
-from raft_ray.evaluate.validation import Question, ValidationSet
 from raft_ray.runs import stage_inputs
-from raft_ray.runs.training_inputs import validation_inputs
 from raft_ray.storage.hashing import hashed, joint_hash
 
 ENDPOINT = "refine.models.large={base_url: 'http://localhost:1/v1', model: m}"
@@ -24,12 +22,10 @@ def test_the_hashes_are_those_that_stored_runs_hold(tmp_path):
     config = settings.load("raft", [*KEYS, "teacher.template=teacher"])  # A stored run keeps its template.
     config.model.path = str(tmp_path)
     (tmp_path / "model.safetensors").write_bytes(b"weights")
-    validation = ValidationSet([Question("domain", [3], 4, ["yes"])], DomainMetric.auto, 10)
     test = [Row(0, 1, [{"role": "user", "content": "Which?"}], "iron", ["iron"])]
 
     assert refine_hash().startswith("7f45748ef42da30d")
     assert joint_hash(stage_inputs.gap_inputs(config, [])).startswith("2a56479f2309b0e7")
-    assert joint_hash(validation_inputs(validation)).startswith("a6af50e106b26286")
     assert hashed(stage_inputs.evaluation_inputs(config, test), repr) == {
         "data.test": "0aa80316b526",
         "eval.general": "ebac275bac94",

@@ -102,8 +102,8 @@ def test_a_defect_and_a_death_lose_the_actor(error: RayError, message: str) -> N
     [
         (wrapped(REFUSED), DataError, "^a.jsonl: line 3: empty$"),
         (wrapped(ValueError("a defect")), ValueError, "^a defect$"),
-        (ActorDiedError(), RaftError, r"^EvalActor on a: the process died \(The actor died unexpectedly"),
-        (GetTimeoutError(), RaftError, "^EvalActor on a: no answer within 3 s"),
+        (ActorDiedError(), RaftError, r"^EngineActor on a: the process died \(The actor died unexpectedly"),
+        (GetTimeoutError(), RaftError, "^EngineActor on a: no answer within 3 s"),
     ],
 )
 def test_who_waits_for_a_call_gets_a_refusal_a_defect_or_the_name_of_who_is_gone(
@@ -115,7 +115,7 @@ def test_who_waits_for_a_call_gets_a_refusal_a_defect_or_the_name_of_who_is_gone
     monkeypatch.setattr(remote.ray, "get", call)
 
     with pytest.raises(kind, match=message):
-        get("ref", 3, "EvalActor on a")
+        get("ref", 3, "EngineActor on a")
 
 
 MEMORY_LINE = (

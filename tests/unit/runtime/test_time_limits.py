@@ -86,7 +86,7 @@ def test_calls_that_come_back_set_the_limit_of_those_that_follow(monkeypatch: py
 
     monkeypatch.setattr(remote.ray, "get", answer)
     limits = Limits()
-    assert [remote.paced(limits, "answer", ref, 600, "EvalActor") for ref in (1, 2)] == [1, 2]
+    assert [remote.paced(limits, "answer", ref, 600, "EngineActor") for ref in (1, 2)] == [1, 2]
     assert asked == [600, FLOOR]
 
 

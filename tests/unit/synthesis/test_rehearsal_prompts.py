@@ -18,6 +18,7 @@ from raft_ray.errors import DataError, RaftError, ResumeError
 from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.generation.embed import make_embedder
 from raft_ray.generation.requests import Completion
+from raft_ray.generation.user_openings import first_tokens
 from raft_ray.models import TINY, load_chat, resolve
 from raft_ray.models.chat import Chat
 from raft_ray.storage.json_files import write_lines
@@ -27,7 +28,6 @@ from raft_ray.synthesis.rehearsal import (
     FILE,
     Sieve,
     all_forms,
-    first_tokens,
     given_prompts,
     room,
     with_forms,

@@ -1,9 +1,8 @@
-"""The evaluation's engine, without Ray and without a model: second turns, samples, and answers that are resumed."""
+"""The probes on the evaluation's engine, without Ray and without a model: second turns, samples, and answers that are resumed."""
 
 import json
 import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import cache
 from itertools import count
@@ -12,21 +11,25 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from probe_fakes import completed
 
 from actors.engine.completions import counting
-from actors.evaluate import eval_actor, evaluation
-from actors.evaluate.eval_actor import EvalActor
+from actors.evaluate import answering, evaluation
 from actors.evaluate.results import check_inputs, input_hashes
+from actors.generation import engines
 from raft_ray import models
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError
+from raft_ray.evaluate import probes, probing
+from raft_ray.evaluate.answers import answered_pairs
 from raft_ray.evaluate.ifeval import load_prompts
+from raft_ray.evaluate.measures import tracked_scores
 from raft_ray.evaluate.questions import KINDS, OpenQuestion, Questions
 from raft_ray.evaluate.validation import make_validation_set
 from raft_ray.generation.cache import CACHE_FILE, CompletionStore
 from raft_ray.generation.requests import SampledTokens
-from raft_ray.report.details import unscored
+from raft_ray.report.details import summary_table, unscored
 
 
 class Engine:
@@ -36,8 +39,10 @@ class Engine:
     words: list[int] = []  # noqa: RUF012
     dies_at = -1
 
+    last: Any = None
+
     def __init__(self, *_: Any, **options: Any) -> None:
-        self.options = options
+        self.options, Engine.last = options, self
         self.calls: list[dict[str, Any]] = []
 
     def generate(self, prompts: list[list[int]], *, max_new_tokens: list[int], **options: Any) -> list[SampledTokens]:
@@ -51,12 +56,28 @@ class Engine:
             completions.append(SampledTokens(text[:limit], len(text) > limit))
         return completions
 
+    def logprobs(self, prompt, answer):
+        return [-1.0] * len(answer)
+
+    def load_weights(self, path):
+        self.folder = Path(path).name
+
+
+@contextmanager
+def in_process(name, kind, arguments, *_):
+    actor = kind(*arguments)
+    yield SimpleNamespace(call=lambda method, *given: getattr(actor, method)(*given), timeout=1.0)
+
 
 @pytest.fixture
 def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Config:
     monkeypatch.setattr("actors.engine.vllm_engine.Engine", Engine)
-    monkeypatch.setattr(eval_actor, "log_to_file", lambda *_: None)
+    monkeypatch.setattr(engines, "log_to_file", lambda *_: None)
+    monkeypatch.setattr(engines, "use_threads", lambda _: None)
+    monkeypatch.setattr(answering, "process", in_process)
+    monkeypatch.setattr(answering, "remote_count", lambda _: nullcontext(SimpleNamespace(set=None)))
     made = Config()
+    made.eval.facts_rows = 0
     made.model.path, made.run.dir = models.TINY, str(tmp_path)
     return made
 
@@ -66,15 +87,14 @@ def _store(folder):
     return CompletionStore(Path(folder, CACHE_FILE))
 
 
-def _answered(config: Config, asked: Questions, folder: str = models.TINY) -> Any:
-    """The actor, once a model has answered everything; what it wrote is kept in the run folder."""
+def _answered(config, asked, folder=models.TINY, is_base=False, store=None):
+    """The scores and answers of a model, and its engine; what it wrote is kept in the run folder."""
     folder = models.resolve(folder)
-    actor = EvalActor(folder, config, asked, _store(config.run.dir))
-    sizes = actor.start()
-    actor.load(folder)
-    for batch in range(len(sizes)):
-        actor.answer(batch)
-    return actor
+    with answering.answering_engine(folder, config, asked, store or _store(config.run.dir)) as engine:
+        run = engine.run(probing.make_probes(config, asked, engine.chat), lambda *_: None, is_base=is_base)
+        check = engine.logprob_check(run.answers)
+    pairs = answered_pairs(run.answers, "general")
+    return SimpleNamespace(scores=run.scores, answers=run.answers, engine=Engine.last, check=check, pairs=pairs)
 
 
 @pytest.mark.parametrize("written", ["Hello.", "<think>\n</think>Hello."])
@@ -87,18 +107,20 @@ def test_second_turns_follow_the_own_first_answer_without_its_thinking_and_one_w
     monkeypatch.setattr(Engine, "words", tokenizer.encode(written, add_special_tokens=False))
     turns = [("One turn?",), ("Say hi.", "Again."), ("Say hi.", "word " * 90)]
     questions = [OpenQuestion(one, (None,) * len(one)) for one in turns]
-    actor = _answered(config, Questions([], [], ["word " * 200], open=questions))
-    assert [(case.question, case.candidate) for case in actor.answered()["open"]] == [
+    asked = Questions([], [], ["word " * 200], open=questions)
+    model = _answered(config, asked)
+    cases = evaluation.Evaluation({}, config, asked, {}, None, None)._for_judges(model.answers)
+    assert [(case.question, case.candidate) for case in cases["open"]] == [
         ("One turn?", "Hello."),
         ("Say hi.", "Hello."),
         ("User: Say hi.\n\nAssistant: Hello.\n\nUser: Again.", "Hello."),
         ("Say hi.", "Hello."),
         (f"User: Say hi.\n\nAssistant: Hello.\n\nUser: {'word ' * 90}", ""),
     ]
-    assert actor.measure()["too_long"] == {"domain": 0, "ifeval": 0, "general": 1, "open": 1}
-    assert actor.measure()["truncated"] == {"open": 0.0}
-    assert actor.general_pairs() == []
-    first, second = (call["prompts"] for call in actor.engine.calls)
+    assert model.scores["too_long"] == {"domain": 0, "ifeval": 0, "general": 1, "open": 1}
+    assert model.scores["truncated"] == {"open": 0.0}
+    assert model.pairs == []
+    first, second = (call["prompts"] for call in model.engine.calls)
     assert (len(first), len(second)) == (2, 1)  # Equal turns are asked once.
     read = tokenizer.decode(second[0])
     assert read.index("Say hi.") < read.index("Hello.") < read.index("Again.")
@@ -110,16 +132,15 @@ def test_one_response_is_right_for_one_label_during_and_after_a_training(
     chat, response = models.load_chat(models.resolve(models.TINY), config.model), "It is very good."
     monkeypatch.setattr(Engine, "words", chat.tokenizer.encode(response, add_special_tokens=False))
     rows = [Row(0, 1, [{"role": "user", "content": "How?"}], label, [label]) for label in ["good", "very good"] * 2]
-    assert _answered(config, Questions(rows, [], [])).measure()["domain"]["contains"] == [False, True] * 2
+    assert _answered(config, Questions(rows, [], [])).scores["domain"]["contains"] == [False, True] * 2
     config.eval.validation_ifeval_rows = 0
-    questions = make_validation_set(config, chat, 1000, rows).questions
-    assert [one.correct(response) for one in questions if one.kind == "domain"] == [False, True] * 2
+    run = completed(make_validation_set(config, chat, 1000, rows).begin(), lambda *_: response)
+    assert run.scores["domain"]["contains"] == [False, True] * 2
 
 
 def test_an_engine_is_probed_also_where_every_prompt_is_long(config: Config) -> None:
-    actor = _answered(config, Questions([], [], ["7" * 300]))
-    actor.engine.logprobs = lambda prompt, answer: [-1.0] * len(answer)
-    ((prompt, answer),), probe = actor.general_pairs(), actor.probe()
+    model = _answered(config, Questions([], [], ["7" * 300]))
+    ((prompt, answer),), probe = model.pairs, model.check
     assert len(prompt) > 256
     assert (probe.prompt, probe.answer) == (prompt[:128] + prompt[-128:], answer)
 
@@ -133,7 +154,7 @@ def test_answers_that_a_limit_cuts_off_are_told_with_its_key(
     config.eval.ifeval_samples = 2
     row = Row(0, 1, [{"role": "user", "content": "Why?"}], "So.", ["So."])
     asked = Questions([row], load_prompts(2, seed=0), ["Hi"], open=[OpenQuestion(("Hi", "Again"), (None, None))])
-    shares = _answered(config, asked).measure()["truncated"]
+    shares = _answered(config, asked).scores["truncated"]
     assert shares == {each: float(each == kind) for each in KINDS}
     [told] = unscored({"raft": {"truncated": shares}})
     assert f"eval.{kind}_max_new_tokens" in told
@@ -157,24 +178,22 @@ def _wordy(config: Config, monkeypatch: pytest.MonkeyPatch, rows: dict[str, int]
         return [SampledTokens(ids[:most], len(ids) > most) for ids, most in zip(texts, max_new_tokens, strict=True)]
 
     monkeypatch.setattr(Engine, "generate", generate)
-    monkeypatch.setattr(Engine, "logprobs", lambda *_: [], raising=False)
-    monkeypatch.setattr(Engine, "load_weights", lambda self, path: setattr(self, "folder", Path(path).name), False)
     config.eval.domain_max_new_tokens, config.eval.general_max_new_tokens = 4, 3
     config.eval.entailment_model, config.eval.batch = None, 10
 
 
 @pytest.mark.parametrize(
     ("wordy", "right", "calls"),
-    [(2, 18, [[3], [4] * 10, [4] * 10]), (3, 20, [[3], [4] * 10, [16] * 3, [64] * 3, [64] * 10])],
+    [(2, 18, [[3], [4] * 10, [4] * 10]), (3, 20, [[3], [4] * 10, [4] * 10, [16] * 3, [64] * 3])],
 )
 def test_cut_answers_are_written_again_with_more_room_if_they_are_more_than_a_tenth(
     config: Config, monkeypatch: pytest.MonkeyPatch, wordy: int, right: int, calls: list[list[int]]
 ) -> None:
     _wordy(config, monkeypatch, {"base": wordy})
-    actor = _answered(config, _sums(20))
+    model = _answered(config, _sums(20))
 
-    assert sum(actor.measure()["domain"]["contains"]) == right
-    assert actor.engine.calls == calls
+    assert sum(model.scores["domain"]["contains"]) == right
+    assert model.engine.calls == calls
 
 
 @pytest.mark.parametrize("wordy", [{"base": 20, "tuned": 1}, {"base": 1, "tuned": 20}])
@@ -185,16 +204,6 @@ def test_every_model_gets_the_room_that_any_of_them_needs(
     folders = {name: str(shutil.copytree(models.resolve(models.TINY), tmp_path / name)) for name in wordy}
     monkeypatch.setattr(models, "model_identity", str)
 
-    @contextmanager
-    def start(name: str, kind: type, arguments: tuple[Any, ...], *_: Any) -> Iterator[Any]:
-        actor = kind(*arguments)
-        yield SimpleNamespace(
-            call=lambda method, *given: getattr(actor, method)(*given),
-            work=lambda _, sizes, *__, **___: list(map(actor.answer, range(len(sizes)))),
-            timeout=1.0,
-        )
-
-    monkeypatch.setattr(evaluation, "process", start)
     blocks: dict[str, Any] = {name: {"seconds": {}} for name in folders}
     evaluation.Evaluation(folders, config, _sums(20), blocks, lambda *_: None, _store(config.run.dir)).answer()
 
@@ -209,20 +218,23 @@ def test_answers_that_speak_of_a_context_which_their_chat_lacks_are_counted(
     config.eval.entailment_model = None
     asked = replace(_sums(2), general=["Hi", "The sum is 42. What is it?"])
 
-    assert _answered(config, asked).measure()["hidden_context"] == {"answers": 3, "n": 4}
+    assert _answered(config, asked).scores["hidden_context"] == {"answers": 3, "n": 4}
 
 
 def test_each_model_is_asked_by_its_own_chat_template(
     config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Engine, "load_weights", lambda *_: None, raising=False)
     other = Path(shutil.copytree(models.resolve(models.TINY), tmp_path / "other"))
     template = other / "chat_template.jinja"
     template.write_text(template.read_text().replace("<|im_start|>", "<|im_start|>the "))
-    actor = _answered(config, Questions([], [], ["Hi"]))
-    actor.load(str(other))
-    actor.answer(0)
-    first, second = (actor.chat.tokenizer.decode(call["prompts"][0]) for call in actor.engine.calls)
+    folders = {"base": models.resolve(models.TINY), "other": str(other)}
+    monkeypatch.setattr(models, "model_identity", str)
+    blocks: dict[str, Any] = {name: {"seconds": {}} for name in folders}
+    evaluation.Evaluation(
+        folders, config, Questions([], [], ["Hi"]), blocks, lambda *_: None, _store(tmp_path)
+    ).answer()
+    tokenizer = models.load_tokenizer(str(other), config.model)
+    first, second = (tokenizer.decode(call["prompts"][0]) for call in Engine.last.calls)
     assert second == first.replace("<|im_start|>", "<|im_start|>the ")
 
 
@@ -238,17 +250,15 @@ def test_a_model_that_computes_otherwise_with_the_same_weights_has_an_engine_of_
         path.write_text(json.dumps(json.loads(path.read_text()) | changes))
     loaded: list[list[str]] = []
 
-    @contextmanager
-    def start(name: str, kind: type, arguments: tuple[Any, ...], *_: Any) -> Iterator[Any]:
-        loaded.append([arguments[0]])
-        calls = {"load": lambda folder, *_: loaded[-1].append(folder), "measure": dict}
-        call = lambda method, *given: calls.get(method, list)(*given)  # noqa: E731
-        yield SimpleNamespace(call=call, work=lambda *_, **__: [], timeout=1.0)
+    def start(name, kind, arguments, *_):
+        loaded.append([arguments[0].folder])
+        return in_process(name, kind, arguments)
 
-    monkeypatch.setattr(evaluation, "process", start)
+    monkeypatch.setattr(answering, "process", start)
+    monkeypatch.setattr(engines.EngineActor, "load", lambda _, folder: loaded[-1].append(folder))
     blocks: dict[str, Any] = {name: {"seconds": {}} for name in folders}
     asked = Questions([], [], ["Hi"])
-    evaluation.Evaluation(folders, config, asked, blocks, lambda *_: None, None).answer()
+    evaluation.Evaluation(folders, config, asked, blocks, lambda *_: None, _store(tmp_path)).answer()
     base, longer, tuned = folders.values()
     assert loaded == [[base, base, tuned], [longer, longer]]
 
@@ -276,25 +286,25 @@ def test_an_answer_is_marked_by_what_its_text_says(config: Config, metric: str, 
 def test_samples_have_seeds_and_batches_of_their_own_and_leave_all_else_as_it_is(config: Config) -> None:
     prompts = load_prompts(50, seed=0)
 
-    def asked(samples: int, temperature: float = 0.0) -> tuple[bool, list[tuple[int, float]], list[Any]]:
-        """Whether the engine was told, size and temperature of its calls, and their seeds."""
+    def asked(samples: int, temperature: float = 0.0) -> tuple[list[tuple[int, float]], list[Any]]:
+        """The size and temperature of the engine's calls, and their seeds."""
         config.eval.ifeval_samples, config.eval.temperature = samples, temperature
         config.run.dir += "/next"
-        actor = _answered(config, Questions([], prompts, [f"Hello {i}?" for i in range(70)]))
-        found = actor.measure()
+        model = _answered(config, Questions([], prompts, [f"Hello {i}?" for i in range(70)]))
+        found = model.scores
         assert (found["ifeval"]["n"], found["ifeval"]["samples"]) == (50, samples)
         assert found["too_long"]["ifeval"] == 0
-        calls = actor.engine.calls
+        calls = model.engine.calls
         sizes = [(len(call["prompts"]), call["temperature"]) for call in calls]
-        return actor.engine.options["own_seeds"], sizes, [call["seeds"] for call in calls]
+        return sizes, [call["seeds"] for call in calls]
 
-    assert asked(1) == (False, [(60, 0.0), (60, 0.0)], [None, None])
-    told, sizes, (none, *seeds) = asked(4)
-    assert (told, sizes, none) == (True, [(70, 0.0), (67, 0.7), (67, 0.7), (66, 0.7)], None)
+    assert asked(1) == ([(60, 0.0), (60, 0.0)], [None, None])
+    sizes, (none, *seeds) = asked(4)
+    assert (sizes, none) == ([(70, 0.0), (67, 0.7), (67, 0.7), (66, 0.7)], None)
     assert len({seed for some in seeds for seed in some}) == 200
-    assert [temperature for _, temperature in asked(4, temperature=1.0)[1]] == [1.0] * 4
+    assert [temperature for _, temperature in asked(4, temperature=1.0)[0]] == [1.0] * 4
     config.eval.batch = 256
-    _, sizes, (_, together) = asked(4)
+    sizes, (_, together) = asked(4)
     assert sizes == [(70, 0.0), (200, 0.7)]
     assert together == [seed for some in seeds for seed in some]
 
@@ -304,8 +314,8 @@ def _evaluated(config: Config, folder: str = models.TINY, **asked: Any) -> tuple
     for key, value in {"ifeval_samples": 2, **asked}.items():
         setattr(config.eval, key, value)
     questions = Questions([], load_prompts(60, seed=0), [f"Hello {i}?" for i in range(60)])
-    actor = _answered(config, questions, folder)
-    return actor.measure(), sum(len(call["prompts"]) for call in actor.engine.calls)
+    model = _answered(config, questions, folder)
+    return model.scores, sum(len(call["prompts"]) for call in model.engine.calls)
 
 
 def test_a_killed_evaluation_takes_the_calls_that_it_has_made_and_ends_as_the_whole_one(
@@ -348,7 +358,7 @@ def test_no_answer_of_other_weights_is_taken(config: Config, tmp_path: Path, tin
 
 def test_no_answer_of_another_vllm_is_taken(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     _evaluated(config)
-    monkeypatch.setattr("actors.evaluate.eval_actor.VLLM", [])
+    monkeypatch.setattr("actors.evaluate.answering.VLLM", [])
     assert _evaluated(config)[1] == 180
 
 
@@ -397,13 +407,9 @@ def test_a_base_model_answers_general_prompts_once_for_all_tables(config, tiny_m
 
     def calls(question, is_base=True):
         row = Row(0, 1, [{"role": "user", "content": question}], "A", ["A"])
-        actor = EvalActor(str(tiny_model), config, Questions([row], [], ["Say hi."]), _store(next(runs)))
-        sizes = actor.start()
-        actor.load(str(tiny_model), is_base)
-        for batch in range(len(sizes)):
-            actor.answer(batch)
-        assert actor.general_pairs()
-        return len(actor.engine.calls)
+        model = _answered(config, Questions([row], [], ["Say hi."]), str(tiny_model), is_base, _store(next(runs)))
+        assert model.pairs
+        return len(model.engine.calls)
 
     assert [calls("One?"), calls("One?"), calls("Another?"), calls("One?", is_base=False)] == [2, 0, 1, 2]
     config.eval.general_max_new_tokens -= 1
@@ -422,3 +428,35 @@ def test_the_bar_moves_with_each_answers_tokens_and_counts_an_ended_answer_whole
     for written in ([0] * 8, [1] * 8, [1] * 4 + [2] * 4, [1] * 4 + [3] * 4):
         before_step(written)
     assert shown == [0, 2, 6, 7]
+
+
+GREETING = """
+from raft_ray.evaluate.answers import AnswerId
+from raft_ray.evaluate.measures import Measure
+from raft_ray.evaluate.probing import Probe, Question
+
+
+class GreetingProbe(Probe):
+    measures = [Measure(name="greets", path="greeting.length", label="greeting", heading=("Manners", "greeting"))]
+
+    def questions(self, answers):
+        return {AnswerId("greeting", 0): Question([{"role": "user", "content": "Good morning!"}], 8)}
+
+    def scores(self, answers):
+        return {"greeting": {"length": len(answers[AnswerId("greeting", 0)].token_ids) / 8}}
+"""
+
+
+def test_a_new_probe_is_one_file_that_validation_the_evaluation_and_the_outputs_find(config, tmp_path, monkeypatch):
+    (tmp_path / "greeting_probe.py").write_text(GREETING)
+    monkeypatch.setattr(probes, "__path__", [*probes.__path__, str(tmp_path)])
+    monkeypatch.setattr(probing, "probe_classes", cache(probing.probe_classes.__wrapped__))
+    config.eval.validation_ifeval_rows, config.eval.entailment_model = 0, None
+    scores = _answered(config, Questions([], [], ["Hi"])).scores
+    chat = models.load_chat(models.resolve(models.TINY), config.model)
+    validation = make_validation_set(config, chat, 1000, _sums(2).domain)
+    table = summary_table({"main": "raft", "methods": {"raft": scores}})
+
+    assert tracked_scores(scores)["greeting/length"] == 1 / 8
+    assert validation.figures(completed(validation.begin()))["greets"] == 1 / 8
+    assert any("greeting" in str(cell) for column in table.columns for cell in column.cells)
