@@ -48,9 +48,9 @@ from raft_ray.compare.plan import (
     inherited,
     left_out,
     main_row,
-    not_inherited,
     plan,
     same_trainings,
+    unused_settings_notice,
 )
 from raft_ray.compat.old_evaluations import has_frames
 from raft_ray.config import Config
@@ -113,7 +113,7 @@ def compare(config: Config, *, tables: RunTables | None = None) -> Path:
         known = _measured_before(trainings, prepared.folder, run_dir)
         if rest := left_out(config.compare):
             console.print(f"not in compare.methods, so not trained: {plain(', '.join(rest))}", highlight=False)
-        if lost := not_inherited(config, configs):
+        if lost := unused_settings_notice(config, configs):
             console.print(plain(lost), highlight=False)
         shared = inherited(config, trainings)
         tell([*(f"{what}: {names}" for what, names in shared.items()), *same_trainings(trainings)])

@@ -69,32 +69,33 @@ def run(config: Config, *, tables: RunTables | None = None) -> Path:
         tables: the tables that were read to choose those values, if that has happened already.
     """
     config, tables = write_questions(config, Scope.ALL, tables)
-    plan = settle(config, Scope.ALL, tables)
-    if plan.config.eval.enabled:
-        check_inputs(plan.config, with_stored_wordings(plan, Path(plan.config.run.dir)).test)
-    with running(plan.config, plan, trainings=_trainings(plan).values()) as (bars, run_dir):
-        rows, texts = _written_examples(plan, bars, run_dir)
-        models, failed = _train(plan, rows, texts, bars, run_dir)
-        _evaluate(plan, rows, models, failed, bars, run_dir)
-    return _report(plan.config, run_dir)
+    prepared = settle(config, Scope.ALL, tables)
+    if prepared.config.eval.enabled:
+        check_inputs(prepared.config, with_stored_wordings(prepared, Path(prepared.config.run.dir)).test)
+    with running(prepared.config, prepared, trainings=_trainings(prepared).values()) as (bars, run_dir):
+        rows, texts = _written_examples(prepared, bars, run_dir)
+        trained = train_student(prepared, texts, bars, run_dir)
+        models, failed = _with_baselines(prepared, rows, trained, bars, run_dir)
+        _evaluate(prepared, rows, models, failed, bars, run_dir)
+    return _report(prepared.config, run_dir)
 
 
-def _written_examples(plan: Prepared, bars: Bars, run_dir: Path) -> tuple[data.RowTable, Synthesis]:
+def _written_examples(prepared: Prepared, bars: Bars, run_dir: Path) -> tuple[data.RowTable, Synthesis]:
     """Refines the rows and writes the training's other texts, on one start of the engine.
 
     The returned rows include any that stage 1 has left unsolved, on which a baseline still trains.
     """
-    config = plan.config
+    config = prepared.config
     # The compatibility gap is measured between the two, by a model that needs the engine's room.
     with nullcontext() if config.refine.gap else shared_engines():
-        rows = refined_rows(config, plan, bars, run_dir)
-        return rows, synthesise(config, plan, rows, bars, run_dir, run_dir)
+        rows = refined_rows(config, prepared, bars, run_dir)
+        return rows, synthesise(config, prepared, rows, bars, run_dir, run_dir)
 
 
-def _trainings(plan: Prepared) -> dict[str, tuple[Config, Path]]:
+def _trainings(prepared: Prepared) -> dict[str, tuple[Config, Path]]:
     """Returns each training's config and its place in the run folder, by method. The run's own method is the last."""
-    baselines = {each.distill.method.key: (each, Path("methods", each.distill.method.key)) for each in plan.others}
-    return baselines | {plan.config.distill.method.key: (plan.config, Path())}
+    baselines = {each.distill.method.key: (each, Path("methods", each.distill.method.key)) for each in prepared.others}
+    return baselines | {prepared.config.distill.method.key: (prepared.config, Path())}
 
 
 def refined_rows(config: Config, prepared: Prepared, bars: Bars, run_dir: Path, name: str = "refined") -> data.RowTable:
@@ -122,35 +123,34 @@ def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: st
         measure_gap(config, out, bars.track("Stage 1: compatibility gap"))
 
 
-def _train(
-    plan: Prepared, rows: data.RowTable, texts: Synthesis, bars: Bars, run_dir: Path
+def _with_baselines(
+    prepared: Prepared, rows: data.RowTable, trained: str, bars: Bars, run_dir: Path
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Trains the method and then its baselines. Returns the models' folders, and why any baseline failed."""
-    config = plan.config
-    models = {"base": whole_path(settled(config.eval.base)) if config.eval.base else plan.folder}
+    """Trains the baselines of the model in `trained`. Returns all models' folders, and why any baseline failed."""
+    config = prepared.config
+    models = {"base": whole_path(settled(config.eval.base)) if config.eval.base else prepared.folder}
     failed: dict[str, str] = {}
-    *baselines, (main, _) = _trainings(plan).items()
-    trained = train_student(plan, texts, bars, run_dir)
+    *baselines, (main, _) = _trainings(prepared).items()
     if baselines or config.eval.enabled:
         following = "its baselines follow" if baselines else "its evaluation follows"
         print_lines([f"The model is in {run_dir / 'model'}; {following}"])
     for name, (baseline, place) in baselines:
         with recorded(name, failed, bars, ResumeError):
-            models[name] = train_method(baseline, plan, rows, bars, run_dir, place)
+            models[name] = train_method(baseline, prepared, rows, bars, run_dir, place)
     return models | {main: trained}, failed
 
 
 def _evaluate(
-    plan: Prepared, rows: data.RowTable, models: dict[str, str], failed: dict[str, str], bars: Bars, run_dir: Path
+    prepared: Prepared, rows: data.RowTable, models: dict[str, str], failed: dict[str, str], bars: Bars, run_dir: Path
 ) -> None:
     """Records what was taught, scores the models, and adds the scores to their cards and trackers."""
-    config = plan.config
-    trainings = {name: (method, run_dir / place) for name, (method, place) in _trainings(plan).items()}
+    config = prepared.config
+    trainings = {name: (method, run_dir / place) for name, (method, place) in _trainings(prepared).items()}
     if config.eval.enabled:
-        plan = with_new_wordings(config, plan, [folder for _, folder in trainings.values()], bars, run_dir)
-    record_taught(config, rows, plan.test, plan.earlier, run_dir)
+        prepared = with_new_wordings(config, prepared, [folder for _, folder in trainings.values()], bars, run_dir)
+    record_taught(config, rows, prepared.test, prepared.earlier, run_dir)
     if config.eval.enabled:
-        result = _evaluated(config, replace(plan, train=rows), models, failed, bars, run_dir)
+        result = _evaluated(config, replace(prepared, train=rows), models, failed, bars, run_dir)
         measured = {name: block for name, block in result["methods"].items() if "failed" not in block}
         for name, (method, folder) in trainings.items():
             add_card_scores(method, folder, measured.get("base"), measured.get(name))
@@ -238,9 +238,9 @@ def _show(evaluation: dict[str, Any]) -> None:
 def refine(config: Config, *, tables: RunTables | None = None) -> Path:
     """Runs only stage 1 (answer refinement), and returns the folder of refined rows."""
     config, tables = write_questions(config, Scope.REFINE, tables)
-    plan = settle(config, Scope.REFINE, tables)
-    with running(plan.config, plan) as (bars, run_dir):
-        _refine(plan.config, plan, bars, run_dir / "refined")
+    prepared = settle(config, Scope.REFINE, tables)
+    with running(prepared.config, prepared) as (bars, run_dir):
+        _refine(prepared.config, prepared, bars, run_dir / "refined")
     print_lines([f"Report: {write_refine_report(run_dir)}"])
     if (run_dir / DOCUMENT_ROWS).exists():
         print_lines([f"Read and correct the rows: raft-ray export {shlex.quote(str(run_dir))} rows.xlsx"])
@@ -250,9 +250,9 @@ def refine(config: Config, *, tables: RunTables | None = None) -> Path:
 def prepare(config: Config, *, tables: RunTables | None = None) -> None:
     """Runs the stages of `run` that come before the training, so that a user can read what would be trained."""
     config, tables = write_questions(config, Scope.ALL, tables)
-    plan = settle(config, Scope.ALL, tables)
-    with running(plan.config, plan, trainings=_trainings(plan).values()) as (bars, run_dir):
-        _written_examples(plan, bars, run_dir)
+    prepared = settle(config, Scope.ALL, tables)
+    with running(prepared.config, prepared, trainings=_trainings(prepared).values()) as (bars, run_dir):
+        _written_examples(prepared, bars, run_dir)
     folder = shlex.quote(str(run_dir))
     print_lines([f"Read and correct the examples: raft-ray export {folder} examples.xlsx"])
     print_lines([f"Or train on them as they are:  raft-ray run {folder} --resume"])
@@ -261,13 +261,13 @@ def prepare(config: Config, *, tables: RunTables | None = None) -> None:
 def train(config: Config, *, tables: RunTables | None = None) -> Path:
     """Runs only stage 2 (training), and returns the model's folder. For RAFT the rows must be refined already."""
     config, tables = write_questions(config, Scope.TRAIN, tables)
-    plan = settle(config, Scope.TRAIN, tables)
-    with running(plan.config, plan, trainings=[(plan.config, Path())]) as (bars, run_dir):
-        is_due = resumes_refined(plan.config) and not plan.refined
-        rows = refined_rows(plan.config, plan, bars, run_dir) if is_due else plan.train
-        folder = train_method(plan.config, plan, rows, bars, run_dir)
-        record_taught(plan.config, rows, plan.test, plan.earlier, run_dir)
-    print_lines(next_commands(plan.config, run_dir))
+    prepared = settle(config, Scope.TRAIN, tables)
+    with running(prepared.config, prepared, trainings=[(prepared.config, Path())]) as (bars, run_dir):
+        is_due = resumes_refined(prepared.config) and not prepared.refined
+        rows = refined_rows(prepared.config, prepared, bars, run_dir) if is_due else prepared.train
+        folder = train_method(prepared.config, prepared, rows, bars, run_dir)
+        record_taught(prepared.config, rows, prepared.test, prepared.earlier, run_dir)
+    print_lines(next_commands(prepared.config, run_dir))
     return Path(folder)
 
 

@@ -1,7 +1,7 @@
 """Runs stage 2 of one method from the driver: starts the pipeline and the learners, and reports how they ended."""
 
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -31,6 +31,7 @@ from actors.training_rows import encode_rows_and_texts
 from raft_ray import data
 from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config, SyncConfig, TrainingPlan, plan_training, settings
+from raft_ray.config.streams import Stream
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.config.usage import unused
 from raft_ray.distill.order import RowOrder
@@ -97,7 +98,9 @@ def train_student(
     inputs = training_inputs(config)
     selection = selection_inputs(config.eval, prepared.validation)
     goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(inputs | selection))
-    training = _Training(config, prepared.folder, prepared.counts, run_dir, made.order, inputs, goal, bars, phase)
+    training = _Training(
+        config, prepared.folder, prepared.counts, run_dir, made.order, made.streams, inputs, goal, bars, phase
+    )
     if config.run.resume and training.is_finished():
         training.write_cards()  # The run may have ended right after the export.
         return str(training.model)
@@ -144,6 +147,7 @@ class _Training:
     counts: KnownCounts
     run_dir: Path
     order: RowOrder
+    streams: list[Stream]
     inputs: dict[str, Any]
     goal: Trained
     bars: Bars
@@ -169,35 +173,50 @@ class _Training:
         """
         table = [rows_ref] if questions is None else [rows_ref, ray.put(questions)]
         fallback = self.config.sync.fallback
-        has_adapter = split(self.original)[1] is not None
-        config = self.config
-        on_cluster = is_on_cluster(config.run)
+        for sync in self._syncs():
+            try:
+                with self._attempt(sync, table, questions) as (task, watch):
+                    self._start_actors(task)
+                    with attach.reachable(self.run_dir), watch.going_on(), self._finishing(task):
+                        train_workers(task, watch)
+                return
+            except _SyncUnproven as error:
+                notice = f"the training failed with {_keys(sync)}, and starts again with {_keys(fallback)}: {error}"
+                tell([notice])
+                write_event(self.run_dir, "changed", "driver", here(), notice)
+
+    def _syncs(self) -> list[SyncConfig]:
+        """Returns the ways of sending weights to try: the fastest, and the safe one if that is another."""
+        config, on_cluster = self.config, is_on_cluster(self.config.run)
         if config.plan.takes_turns and config.rollout.num_gpus:
             machine = cluster_machine() if on_cluster else this_machine()
             config = with_fitting_adapter(config, self.original, teacher_folder(config, self.original), machine)
-        fastest = fastest_sync(config, continues_adapter=has_adapter, on_cluster=on_cluster)
-        if fastest != fallback:
-            console.print(f"Weights reach the engines by {plain(_keys(fastest))}", highlight=False)
-            try:
-                return self._attempt(fastest, table, questions)
-            except _SyncUnproven as error:
-                notice = f"the training failed with {_keys(fastest)}, and starts again with {_keys(fallback)}: {error}"
-                tell([notice])
-                write_event(self.run_dir, "changed", "driver", here(), notice)
-        self._attempt(fallback, table, questions)
+        fastest = fastest_sync(config, continues_adapter=split(self.original)[1] is not None, on_cluster=on_cluster)
+        if fastest == self.config.sync.fallback:
+            return [fastest]
+        console.print(f"Weights reach the engines by {plain(_keys(fastest))}", highlight=False)
+        return [fastest, self.config.sync.fallback]
 
-    def _attempt(self, sync: SyncConfig, table: list[ray.ObjectRef], questions: ValidationSet | None) -> None:
+    @contextmanager
+    def _attempt(
+        self, sync: SyncConfig, table: list[ray.ObjectRef], questions: ValidationSet | None
+    ) -> Iterator[tuple[LearnerTask, Watch]]:
+        """Runs the pipeline actor during the block, and raises `RaftError` if the block ends without the model."""
         config = replace(self.config, sync=sync)
+        plan = plan_training(config, self.streams)
         attach.forget(self.run_dir)
-        teacher = teacher_folder(config, self.original)
-        plan = plan_training(config, [part.stream for part in self.order.parts])
-        trackers = partial(Trackers, config, self.run_dir)
+        teacher, trackers = teacher_folder(config, self.original), partial(Trackers, config, self.run_dir)
         pipeline = start_pipeline(plan, self.run_dir, self.order, self.original, teacher, trackers)
         try:
             self.bars.update(self.phase, 0, self.order.steps, "engines start")
             task = self._task(config, plan, pipeline, table, questions)
             watch = Watch(pipeline, self.bars, self.phase, config.learner.timeout, self.forecast)
-            if failure := self._supervise(task, watch):
+            try:
+                yield task, watch
+                failure = self._missing_model(pipeline)
+            except (ActorLost, ray.exceptions.RayError, TrainingFailedError) as error:
+                failure = self._failure(error, pipeline, watch)
+            if failure:
                 proven_at = task.step + probed_versions(plan) + sync.max_staleness + 1
                 if task.may_fall_back and watch.step <= proven_at:
                     raise _SyncUnproven(failure)
@@ -245,35 +264,34 @@ class _Training:
             bases=self.bases,
         )
 
-    def _supervise(self, task: LearnerTask, watch: Watch) -> str | None:
-        """Runs the learners to their end. Returns why there is no model, or None if it is complete."""
-        pipeline = task.pipeline
-        see_logs = f"see {self.run_dir / 'logs'}"
-        try:
-            if not task.plan.places_learners_first:  # Otherwise the learners call it themselves.
-                prepare = partial(pipeline.prepare.remote, task.table, task.step)
-                across_restarts(prepare, task.plan.rollout.timeout + 120)
-            # While engines start: a long run's records take minutes to read.
-            for file, count in missing_steps(self.run_dir, task.step).items():
-                lacks = f"{self.run_dir / file} lacks {count} of the {task.step} trained steps"
-                tell([f"{lacks}; put it back, or the report will lack them"])
-            with (
-                attach.reachable(self.run_dir),
-                watch.going_on(),
-                finishing(pipeline, self.order.steps, self.is_finished),
-            ):
-                train_workers(task, watch)
-            if not self.is_finished():  # A finished model needs no engines any more, whatever became of them.
-                reason = across_restarts(pipeline.progress.remote, 60)["error"]
-                return f"{reason or f'no model of step {self.order.steps} in {self.model}'}; {see_logs}"
-        except (ActorLost, ray.exceptions.RayError, TrainingFailedError) as error:
-            cause = str(as_raft_error(error) or last_line(root_cause(error)))
-            with suppress(ray.exceptions.RayError):  # A learner may have said why it ended the run.
-                cause = ray.get(pipeline.stopped.remote(), timeout=30) or cause
-            reason = "; ".join([*watch.trouble, cause, see_logs])
-            if not self.is_finished():
-                return reason
-            tell([f"{self.phase}: the model is complete, but trackers may lack its last steps: {reason}"])
+    def _start_actors(self, task: LearnerTask) -> None:
+        """Has the pipeline start its engines and teachers, and checks the run's records meanwhile."""
+        if not task.plan.places_learners_first:  # Otherwise the learners call it themselves.
+            prepare = partial(task.pipeline.prepare.remote, task.table, task.step)
+            across_restarts(prepare, task.plan.rollout.timeout + 120)
+        for file, count in missing_steps(self.run_dir, task.step).items():  # A long run's take minutes to read.
+            lacks = f"{self.run_dir / file} lacks {count} of the {task.step} trained steps"
+            tell([f"{lacks}; put it back, or the report will lack them"])
+
+    def _finishing(self, task: LearnerTask) -> AbstractContextManager[None]:
+        return finishing(task.pipeline, self.order.steps, self.is_finished)
+
+    def _missing_model(self, pipeline: Any) -> str | None:
+        """Returns why the learners have ended without the model, or None if it is complete."""
+        if self.is_finished():  # A finished model needs no engines any more, whatever became of them.
+            return None
+        reason = across_restarts(pipeline.progress.remote, 60)["error"]
+        return f"{reason or f'no model of step {self.order.steps} in {self.model}'}; see {self.run_dir / 'logs'}"
+
+    def _failure(self, error: Exception, pipeline: Any, watch: Watch) -> str | None:
+        """Returns the reason behind `error`, or None if the model is complete in spite of it."""
+        cause = str(as_raft_error(error) or last_line(root_cause(error)))
+        with suppress(ray.exceptions.RayError):  # A learner may have said why it ended the run.
+            cause = ray.get(pipeline.stopped.remote(), timeout=30) or cause
+        reason = "; ".join([*watch.trouble, cause, f"see {self.run_dir / 'logs'}"])
+        if not self.is_finished():
+            return reason
+        tell([f"{self.phase}: the model is complete, but trackers may lack its last steps: {reason}"])
         return None
 
 

@@ -17,8 +17,8 @@ the pipeline to start over from there.
 import logging
 import math
 from collections import Counter
-from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -39,7 +39,7 @@ from actors.distill.metrics import Clock
 from actors.distill.model_export import export_model, write_shards
 from actors.distill.probes import DriftMeter, is_probed_later, make_probe, may_share_prompts, probed_versions
 from actors.distill.ranks import Ranks
-from actors.distill.step_runner import OutOfRoom, Rows, Step, StepRunner
+from actors.distill.step_runner import OutOfRoom, StepRunner
 from actors.distill.student_engine import bind_device, make_engine
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
@@ -89,8 +89,9 @@ def train_loop(arguments: dict[str, Any]) -> None:
         return
     try:
         bind_device()
-        with suppress(Interrupted):
-            Rank(task, context.get_world_rank(), context.get_world_size()).run()
+        rank = Rank(task, context.get_world_rank(), context.get_world_size())
+        with suppress(Interrupted), rank.awaiting_checkpoint():
+            rank.run()
     except Exception as error:
         cause = root_cause(error)
         # Lost actors, lost objects and I/O errors may be transient. Raising them lets Ray Train restart the workers.
@@ -174,14 +175,6 @@ class Rank:
         Raises:
             Interrupted: if the run is interrupted.
         """
-        try:
-            self._train()
-        except Exception:
-            with suppress(Exception):  # The next start can use a checkpoint that is still on its way.
-                self.checkpoints.wait(self.task.checkpoint_grace)
-            raise
-
-    def _train(self) -> None:
         learner, steps = replace(self.plan.learner, lr=self._peak_rate()), self.task.order.steps
         start = self._begin()
         done, ends = start, self._evaluate(start) or self._has_learned_all(start)
@@ -216,7 +209,14 @@ class Rank:
                 group["lr"] = lr
             announce(self.name, "forward", step)
             self.student.answer_nats = {} if learner.learned_at else None
-            losses, batches = self._step(step, rows, resting, partial(clock.lap, "forward_backward"))
+            with self._remembering_room():
+                losses, batches = self.runner.step(
+                    rows,
+                    self.balancer,
+                    resting=Counter(map(self.task.order.stream_of, resting)),
+                    on_losses=partial(announce, self.name, "backward", step),
+                    on_gradients=partial(clock.lap, "forward_backward"),
+                )
             self.learned.update(step, self._answer_nats(step))
             clock.lap("optimizer")
             if (notice := self.brake.update(losses.drift)) and self.rank == 0:
@@ -249,6 +249,16 @@ class Rank:
         self.checkpoints.finish()
         if self.plan.validation.keep is Keep.best and self.rank == 0:
             self._call(partial(self.task.pipeline.adopt.remote, self.trained))
+
+    @contextmanager
+    def awaiting_checkpoint(self) -> Iterator[None]:
+        """Waits for a checkpoint that is still on its way if the block fails, so that the next start can use it."""
+        try:
+            yield
+        except Exception:
+            with suppress(Exception):
+                self.checkpoints.wait(self.task.checkpoint_grace)
+            raise
 
     def _unless_interrupted[T](self, answer: T | None, step: int) -> T:
         """Returns `answer`, or saves a checkpoint and raises `Interrupted` if it is None on any rank.
@@ -375,16 +385,11 @@ class Rank:
         shards = balanced_shards([len(row.prompt) + len(row.answer) for row in rows], self.world_size)
         return [(rows[i], None) for i in shards[self.rank]]
 
-    def _step(self, step: int, rows: Rows, resting: set[SampleId], on_gradients: Callable[[], None]) -> Step:
-        """Takes the optimizer step. If the learners must start again in smaller pieces, the pipeline remembers that."""
+    @contextmanager
+    def _remembering_room(self) -> Iterator[None]:
+        """Tells the pipeline if the learners must start again in smaller pieces."""
         try:
-            return self.runner.step(
-                rows,
-                self.balancer,
-                resting=Counter(map(self.task.order.stream_of, resting)),
-                on_losses=partial(announce, self.name, "backward", step),
-                on_gradients=on_gradients,
-            )
+            yield
         except OutOfRoom as error:
             self._call(partial(self.task.pipeline.limit_room.remote, error.room))
             raise

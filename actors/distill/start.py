@@ -148,7 +148,9 @@ def train_workers(task: LearnerTask, watch: Watch) -> None:
     learner = task.plan.learner
     for restarts in range(learner.max_restarts, -1, -1):
         try:
-            return _fit(task, watch, restarts)
+            with _learner_group(task, watch, restarts) as trainer:
+                trainer.fit()
+            return
         except StartFailed as error:
             if not restarts:
                 raise ActorLost(f"{error}; learner.max_restarts={learner.max_restarts} is used up") from error
@@ -171,8 +173,9 @@ def _giving_back(await_checkpoint: Callable[[], None]) -> Iterator[None]:
         raise
 
 
-def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
-    """Runs the learners under one Ray Train controller, which restarts them up to `restarts` times.
+@contextmanager
+def _learner_group(task: LearnerTask, watch: Watch, restarts: int) -> Iterator[TorchTrainer]:
+    """Yields Ray Train's trainer, whose `fit` runs `train_loop` on the learners and restarts them `restarts` times.
 
     Raises:
         StartFailed: if a learner fails during start-up.
@@ -235,7 +238,7 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
         os.environ[HEALTH_VARIABLE] = f"{min(learner.timeout, SILENCE):g}"
     try:
         with _giving_back(partial(watch.await_checkpoint, task.storage.steps, task.checkpoint_grace)):
-            trainer.fit()
+            yield trainer
     except ray.exceptions.RayActorError as error:
         # What happens to learners comes as an error of Ray Train's own.
         raise ActorLost(f"Ray Train's controller died ({gist(error)}); go on with --resume") from error

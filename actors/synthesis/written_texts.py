@@ -40,7 +40,7 @@ SCOPE = "rehearsal"
 """The scope of these texts in the run's cache."""
 
 
-def synthesise(config: Config, plan: Prepared, rows: RowTable, bars: Bars, root: Path, run_dir: Path) -> Synthesis:
+def synthesise(config: Config, prepared: Prepared, rows: RowTable, bars: Bars, root: Path, run_dir: Path) -> Synthesis:
     """Has the texts that `config` wants written into `run_dir`, and returns their `Synthesis`, whose models have ended.
 
     `run_dir` is the training's folder, which is the run folder `root` or lies inside it. The result has those of
@@ -48,15 +48,15 @@ def synthesise(config: Config, plan: Prepared, rows: RowTable, bars: Bars, root:
     """
     rows = with_targets(rows, config)
     check_targets(config, rows)
-    chat = load_chat(plan.folder, config.model)
+    chat = load_chat(prepared.folder, config.model)
     writer = writer_config(config)
     with writing_models(writer, root) as model:
-        synthesis = Synthesis(config, chat, plan.context, rows, model, earlier_rows=plan.earlier.rows)
+        synthesis = Synthesis(config, chat, prepared.context, rows, model, earlier_rows=prepared.earlier.rows)
         for source in wanted_sources(config, training_streams(config, run_dir, has_begun=has_begun(run_dir))):
             writing = replace(
                 synthesis, track=lambda name: bars.track(f"Synthesis: {name}"), cache_key=writer_key(writer, chat)
             )
-            if summary := provide_texts(corrected_source(source, plan.corrections), writing, root, run_dir):
+            if summary := provide_texts(corrected_source(source, prepared.corrections), writing, root, run_dir):
                 print_lines([f"{source.name.capitalize()}: {summary}"])
     return synthesis
 

@@ -36,7 +36,7 @@ def findings(comparison: dict[str, Any], failed: dict[str, str] | None = None) -
     """
     methods, main, failed = comparison["methods"], comparison["main"], failed or {}
     compared = dict.fromkeys((main, comparison["reference"]))
-    lines = [headline(comparison, promise=True)] if main in methods else []
+    lines = [headline(comparison)] if main in methods else []
     lost = [name for name in failed if name.partition("/")[0] in compared]
     if lines and lost:
         lines[0] += f" This leaves out what failed: {', '.join(lost)}."
@@ -96,7 +96,8 @@ def frontier(comparison: dict[str, Any]) -> list[str]:
         best, point = max(rivals.items(), key=lambda entry: (entry[1].gain, -entry[1].loss))
         lines.append(
             f"With at most half the drift of {other}'s best point ({f'{best}: ' if best else ''}{_at(point)}): "
-            f"{_reached(name, ours, point.loss / 2)}, {_reached(other, rivals, point.loss / 2)}."
+            f"{_describe_best_accuracy(name, ours, point.loss / 2)}, "
+            f"{_describe_best_accuracy(other, rivals, point.loss / 2)}."
         )
     others = {
         f"{method_label(method)}{f' at {label}' if label else ''} ({_at(point)})": point
@@ -140,7 +141,7 @@ def _at(point: ParetoPoint) -> str:
     return f"{format_percent(point.gain)}, drift {format_number(point.loss, 2)}"
 
 
-def _reached(name: str, points: dict[str, ParetoPoint], loss: float) -> str:
+def _describe_best_accuracy(name: str, points: dict[str, ParetoPoint], loss: float) -> str:
     """Returns a phrase with a method's best accuracy among results whose KL from the base model is at most `loss`."""
     gain = gain_at_loss(points, loss)
     return f"{name} drifts further everywhere" if gain is None else f"{name} reaches {format_percent(gain)}"

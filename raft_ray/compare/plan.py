@@ -218,7 +218,7 @@ def left_out(compare: CompareConfig) -> list[str]:
     return [name for name in compare.overrides if name not in compare.methods]
 
 
-def not_inherited(config: Config, rows: Sequence[Config]) -> str | None:
+def unused_settings_notice(config: Config, rows: Sequence[Config]) -> str | None:
     """Returns a notice if settings specific to `distill.method` go unused because the comparison does not train it.
 
     `rows` holds the configs of the compared methods.

@@ -99,8 +99,7 @@ def train_step(
         of_kl = kl_weight if stream.balanced else stream.kl
         return stream.cross_entropy * losses.cross_entropy + of_kl * losses.kl
 
-    def counted(batch: MicroBatch) -> Tensor:
-        losses = engine(batch)
+    def counted(batch: MicroBatch, losses: Tensor) -> Tensor:
         computed.append((batch, losses.detach()))  # Reading the values now would make the host wait for the GPU.
         return losses
 
@@ -129,11 +128,11 @@ def train_step(
 
     for batch in batches:
         if not batch.stream.balanced:
-            backward(batch, counted(batch))
+            backward(batch, counted(batch, engine(batch)))
 
     balanced = [batch for batch in batches if batch.stream.balanced]
     # Each graph is made when its gradient is taken, and gone before the next.
-    graphs: Iterable[Tensor] = map(counted, balanced)
+    graphs: Iterable[Tensor] = (counted(batch, engine(batch)) for batch in balanced)
     totals: dict[Stream, Measures[float]] | None = None
     if ema is None:
         kl_weight = balancer.weight
@@ -145,7 +144,7 @@ def train_step(
         with torch.set_grad_enabled(keeps):
             for batch in balanced:
                 states.append(random_state())
-                first.append(counted(batch))
+                first.append(counted(batch, engine(batch)))
         graphs = _kept_graphs(engine, first) if keeps else map(again, balanced, states, strict=False)
         totals = reduced()
         kl_weight = ema.update(totals[table].cross_entropy, totals[table].kl)

@@ -1,39 +1,29 @@
-"""Collects counts, histograms, style statistics and samples of the refined rows in one pass over their files.
+"""Collects counts, histograms and samples of the refined rows in one pass over their files.
 
 Memory does not grow with the number of rows. `docs/files.md` ("A refined row") lists the columns.
 """
 
 import math
 import random
-import re
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from pathlib import Path
-from statistics import median_low
 from typing import Any
 
-from raft_ray.matching.normalise import words as words_of
-from raft_ray.matching.sentences import split_sentences
 from raft_ray.refine.gap import KINDS, VALUES
 from raft_ray.refine.schema import OFF, UNSOLVED, answer_source, part_files, read_refined
 
 Record = dict[str, Any]
 
-COLUMNS = ["row", "prompt", "answer", "rewrite", "similarity", "accepted", "refused", "candidates", "rounds", "fused"]
+COLUMNS = ["row", "prompt", "answer", "rewrite", "similarity", "accepted", "refused", "candidates", "fused"]
 """The columns that the reports read."""
 
-STYLED = 2_000
-"""The number of random texts per kind whose style is measured. Each takes a millisecond or more."""
 NEAREST = 4
 """Rows kept on each side of τ."""
 SAMPLES = 4
 """Rows kept of each kind: accepted, and refused, by reason."""
 LEAST_LIKELIHOOD = -20.0
 """The histograms clip log-likelihoods below this value, in nats per token."""
-SEGMENT = 100
-"""The window, in words, for the type-token ratio. A fixed window makes texts of different lengths comparable."""
-
-_FINISHED = re.compile(r"(?:[.!?…:;。！？।॥۔؟]|(?<!`)```)[\"'”’»」』）)\]*_`]*$")
 
 
 class Histogram:
@@ -88,34 +78,6 @@ class Reservoir[T]:
         self.items.append(item)
 
 
-def style(texts: Sequence[str]) -> dict[str, float | None]:
-    """Words, sentences, variety and endings of some texts. Simple counts that hold for any language with spaces between
-    words, and count characters where there are none. Empty texts count as texts, with no words.
-
-    Returns `texts`, `words_mean`, `words_median` (the lower middle one), `sentences_mean`, `words_per_sentence`;
-    `variety`, the mean share of different words among `SEGMENT` in a row over all texts; `unfinished`, the share of
-    texts without any closing mark, as those are that were cut off in a sentence. A mean over nothing is none.
-    """
-    words = [[token.casefold() for token in words_of(text)] for text in texts]
-    lengths, row = [len(some) for some in words], [word for some in words for word in some]
-    segments = [row[start : start + SEGMENT] for start in range(0, len(row) - SEGMENT + 1, SEGMENT)]
-    cut_off = [text for text in texts if text.strip() and not _FINISHED.search(text.strip())]
-    sentences = [len(split_sentences(text)) for text in texts]
-    return {
-        "texts": len(texts),
-        "words_mean": _per(len(row), len(texts)),
-        "words_median": median_low(lengths) if lengths else None,
-        "sentences_mean": _per(sum(sentences), len(texts)),
-        "words_per_sentence": _per(len(row), sum(sentences)),
-        "variety": _per(sum(len(set(some)) for some in segments), SEGMENT * len(segments)),
-        "unfinished": _per(len(cut_off), len(texts)),
-    }
-
-
-def _per(part: float, whole: float) -> float | None:
-    return part / whole if whole else None
-
-
 class Facts:
     """Accumulates the report's statistics on how stage 1 rewrote the training answers.
 
@@ -134,14 +96,11 @@ class Facts:
         """Rewritten rows that were not accepted, by reason."""
         self.sources: Counter[str] = Counter()
         """The number of rows by the source of the answer that training uses."""
-        self.rounds: Counter[int] = Counter()
-        """Accepted rows by rounds of fusion."""
         self.candidates: Counter[str] = Counter()
         """`judged` and `refused` (by a guard, or by every judge) candidates."""
         self.similarity = {name: Histogram(-1, 1, bins=100) for name in ("accepted", "refused")}
         self.scores: dict[str, Histogram] = {}
         """The histogram of each judge's scores."""
-        self._texts: dict[str, Reservoir[str]] = {kind: Reservoir(STYLED) for kind in KINDS}
         self.likelihood = {kind: Histogram(LEAST_LIKELIHOOD, 0, bins=100) for kind in KINDS}
         self._samples: defaultdict[str | None, Reservoir[Record]] = defaultdict(lambda: Reservoir(SAMPLES))
         self.nearest: tuple[list[Record], list[Record]] = ([], [])
@@ -151,18 +110,14 @@ class Facts:
         """Adds one row of `RUN/refined` to the statistics. It must have the fields listed in `COLUMNS`."""
         self.rows += 1
         self.sources[answer_source(row)] += 1
-        self._texts["gold"].offer(row["answer"])
-        self._texts["fused"].offer(row["fused"])
         if row["refused"] == OFF:
             return
         if row["rewrite"] is None:
             self.unwritten[row["refused"]] += 1
             return
         self.rewritten += 1
-        self._texts["rewrite"].offer(row["rewrite"])
         if row["accepted"]:
             self.accepted += 1
-            self.rounds[row["rounds"]] += 1
         else:
             self.refused[row["refused"]] += 1
         self._samples[row["refused"]].offer(row)
@@ -188,11 +143,6 @@ class Facts:
         for reason, _ in self.refused.most_common(reasons):
             rows += self._samples[reason].items[:refused]
         return rows
-
-    @property
-    def styles(self) -> dict[str, dict[str, float | None]]:
-        """Returns word and sentence statistics of the gold, rewritten and fused answers, over at most `STYLED` each."""
-        return {kind: style(texts.items) for kind, texts in self._texts.items()}
 
     @property
     def unsolved(self) -> int:

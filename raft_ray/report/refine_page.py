@@ -1,7 +1,7 @@
 """Builds the sections on stage 1 for both reports. A section whose files are missing says so in one line."""
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from raft_ray.refine.gap import CONDITIONED, describe, describe_reference
@@ -18,7 +18,7 @@ from raft_ray.refine.schema import (
 from raft_ray.report.charts import Series, line_chart, stacked_bars
 from raft_ray.report.inputs import Record, Run
 from raft_ray.report.parts import Bar, Column, Example, Figure, Part, Section, Table, TableRow, drawn, empty_section
-from raft_ray.report.refine_facts import SEGMENT, STYLED, Facts, Histogram, used_range
+from raft_ray.report.refine_facts import Facts, Histogram, used_range
 from raft_ray.report.verdict import Claim, Verdict
 from raft_ray.report.words import ABSENT, exact_percent, format_duration, format_number, last_part, whole_percent
 
@@ -84,11 +84,10 @@ def sections(run: Run, refined: Facts) -> list[Section]:
     each = max(1, REFUSED_SAMPLES // max(1, len(refined.refused)))
     return [
         ("At a glance", [("verdict", verdict)]),
-        ("From rows to answers", absent or drawn(*_funnel(refined), _rounds(refined))),
+        ("From rows to answers", absent or drawn(*_funnel(refined))),
         ("Similarity and the threshold", absent or _threshold(refined)),
         ("Judges", absent or _judges(run, refined)),
         ("Compatibility gap", _gap(run, refined)),
-        ("Length and style", _style(refined)),
         ("Time and cost", _cost(run)),
         ("Rows before and after", absent or _samples(refined.samples(accepted=ACCEPTED_SAMPLES, refused=each))),
     ]
@@ -173,17 +172,6 @@ def _funnel(facts: Facts) -> list[Figure]:
     ]
 
 
-def _rounds(facts: Facts) -> Figure | None:
-    candidates, unjudged = facts.candidates.total(), facts.candidates["refused"]
-    note = f"{candidates:,} candidates; {unjudged:,} of them went unjudged, refused by a guard or by every judge."
-    note = f"Of the accepted rows. {note if candidates else 'No candidates were judged.'}"
-    bars = [
-        _bar("1 round" if rounds == 1 else f"{rounds} rounds", count, facts.accepted)
-        for rounds, count in sorted(facts.rounds.items())
-    ]
-    return Figure("Rounds of fusion", note, bars=bars) if bars else None
-
-
 def _histogram(groups: Sequence[tuple[str, str, Histogram]], **others: Any) -> Figure:
     """Draws stacked histograms of (label, CSS class, counts) with equal bins. `others` are passed to `stacked_bars`."""
     used = used_range([counts for _, _, counts in groups], every=5)
@@ -263,31 +251,6 @@ def _gap(run: Run, facts: Facts) -> list[Part]:
         "(teacher.template) before it."
     )
     return [*parts, ("quiet", note)]
-
-
-STYLE: dict[str, tuple[str, Callable[[float | None], str]]] = {
-    "texts": ("Texts", "{:,}".format),
-    "words_mean": ("Words, mean", format_number),
-    "words_median": ("Words, median", format_number),
-    "sentences_mean": ("Sentences", format_number),
-    "words_per_sentence": ("Words per sentence", format_number),
-    "variety": ("Variety", exact_percent),
-    "unfinished": ("End mid-sentence", exact_percent),
-}
-"""The column heading and format of each statistic that `style` returns."""
-
-
-def _style(facts: Facts) -> list[Part]:
-    lines = [
-        TableRow(*TEXTS[kind], [form(found[key]) for key, (_, form) in STYLE.items()])
-        for kind, found in facts.styles.items()
-    ]
-    note = (
-        f"Variety: different words among {SEGMENT} in a row, over all texts (type-token ratio). End mid-sentence: "
-        "without any closing mark, as cut-off texts do; bare facts such as a name count here, too. At most "
-        f"{STYLED:,} random texts of each kind are measured."
-    )
-    return [("table", Table(["Kind", *(heading for heading, _ in STYLE.values())], lines)), ("quiet", note)]
 
 
 def _cost(run: Run) -> list[Part]:

@@ -1,11 +1,8 @@
-"""The verdict on a run or a comparison in plain words. A run is judged as a comparison with one seed.
+"""The verdict on a run or a comparison: a headline, and a line for each measure. A run is a comparison with one seed.
 
-It says what the main method won and what it lost, and no more than the numbers hold: a difference counts only where
-the paired test finds it, and what was not measured is named as such. Few seeds leave much open, which must not flatter
-the main method: a gain counts once the seeds bear it out, a loss as soon as the trained models show it.
-
-Facts kept are tested against their aim instead of against the base, which keeps all of them by definition. A small
-drift is never taken as evidence that nothing was lost.
+Three rules make it red: the model failed, it got worse on the domain, or it clearly lost facts or a general score. A
+difference counts only where a paired test finds it. A gain must hold across seeds, while a loss counts as soon as the
+trained models show it. Facts kept are tested against their aim, since the base keeps all of them by definition.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -33,14 +30,10 @@ from raft_ray.report.words import (
 SIGNIFICANT = 0.05
 SAME_DRIFT = 1.25
 """Drifts within this factor of each other are called about the same."""
-FAR_BEHIND, LITTLE_KEPT = 0.05, 0.8
-"""The thresholds at which a loss is mentioned even if it is not significant: the gap in domain accuracy to the rival,
-and the share kept of the facts or of a general score."""
-WIDEST_INTERVAL = 0.6
-"""A share of facts with a wider interval rests on a handful of questions, and stays out of the headline."""
-FAR_AHEAD = 0.2
-"""The lead in domain accuracy that is mentioned even if it is not significant. It exceeds `FAR_BEHIND`, because chance
-must not flatter the main method."""
+FAR_BEHIND = 0.05
+"""The gap in domain accuracy that is mentioned even if it is not significant."""
+LITTLE_KEPT = 0.8
+"""A share of facts meets its aim convincingly only if its interval lies above this."""
 COLLAPSE = 0.5
 """The fall below the base's domain score that fails a run even if there are too few questions for significance."""
 FACTS_UNMEASURED = "Facts kept were not measured (eval.facts_rows); a model can lose many facts at little drift."
@@ -90,7 +83,7 @@ def is_clear_loss(score: Record) -> bool:
 def headline_tone(comparison: Record) -> str:
     """Returns `bad` if the main method got worse on the domain, or clearly lost facts or part of a general score."""
     own = comparison["methods"].get(comparison["main"])
-    return "bad" if own and (_got_worse(own) or _losses(own["scores"], is_clear_loss)) else "even"
+    return "bad" if own and (_got_worse(own) or _losses(own["scores"])) else "even"
 
 
 def _got_worse(result: Record) -> bool:
@@ -145,9 +138,8 @@ def sign_of_models(test: Record) -> int:
 
 
 def chance(test: Record) -> str:
-    """Formats a test's p value, with the reason if it is not significant: `within chance, p = 0.64`."""
-    why = "clear for these models, but too few seeds, " if sign_of_models(test) else "within chance, "
-    return ("" if sign(test) else why) + format_p(test["p"])
+    """Formats a test's p value, and says if it is not significant: `within chance, p = 0.64`."""
+    return ("" if sign(test) else "within chance, ") + format_p(test["p"])
 
 
 def drift_sign(first: float | None, second: float | None) -> int | None:
@@ -180,63 +172,27 @@ def is_behind(test: Record | None) -> bool:
     return bool(test and round(test["difference"]["mean"], 9) <= -FAR_BEHIND and not sign_of_models(test))
 
 
-def headline(comparison: Record, *, promise: bool = False) -> str:
-    """Returns a report's headline: how the main method compares with a baseline method and with the base model.
-
-    It also names lost abilities and caveats. The baseline, usually SFT, is called the reference. Drift is the KL
-    divergence from the base model.
-
-    `comparison` is the content of `compare.json`. With `promise`, the headline also says whether the method learned at
-    least as much as the reference, with less drift and no clear loss of facts or of a general score.
-    """
-    methods, main, reference = comparison["methods"], comparison["main"], comparison["reference"]
-    own, rival = methods[main], methods.get(reference) if reference != main else None
-    name, other = method_label(main), method_label(reference) if rival else ""
+def headline(comparison: Record) -> str:
+    """Says whether the main method of `compare.json` learned the domain, with the scores, and what it clearly lost."""
+    methods, main = comparison["methods"], comparison["main"]
+    own, name = methods[main], method_label(main)
     leading = _leading_score(own)
-    on_base, against = at(own, f"scores.{leading}.on_base"), at(own, f"scores.{leading}.against")
-    gained, learned = (min(sign(test), sign_of_models(test)) if test else None for test in (on_base, against))
-    if _got_worse(own):
-        gained = -1
-    moved, behind = drift_sign(at(own, "drift.mean"), at(rival, "drift.mean")), is_behind(against)
-    said = _standing(other, gained, learned, moved, against)
-    # A small drift does not rule out such a loss.
-    lost = _losses(own["scores"], is_clear_loss)
-    doubts = _doubts(own, methods.get(BASE), rival, other)
-    if main == reference:
-        text = f"{name} is what this comparison is about, and what its other methods are tested against."
-    elif promise and rival and None in (learned, moved):
-        what = "domain accuracy" if learned is None else "drift"
-        text = f"Nothing can be said of {name}'s promise: {what} was not measured for it and {other}."
-    elif gained == 0 and sign_of_models(on_base):
-        right, before = (format_percent(own["scores"][leading][key]) for key in ("mean", "base"))
-        text = f"{name} was trained with too few seeds to say whether it learned the domain "
-        unit = "right" if leading == "domain" else score_label(leading)
-        text += f"({right} {unit}, the base {before}); name more in compare.seeds."
-        if learned == -1 or behind or moved in (0, 1):
-            text += f" It {_standing(other, None, learned, moved, against)}."
-    elif not rival and said:
-        absent = f"result of row {reference}" if reference else "other trained method"
-        text = f"{name} {said}, measured against the base model; no {absent} to compare with."
-    elif not rival:
-        absent = f"a result of row {reference}" if reference else "another method"
-        text = f"{name} was evaluated without {absent} to compare it with."
-    elif not said:
-        text = f"Neither domain accuracy nor drift was measured for {name} and {other}."
-    elif not promise or gained in (0, -1):
-        text = f"{name} {said}."
-    else:
-        if better := sorted(map(method_label, set(own["dominated_by"]) - {BASE, reference})):
-            said += f"; {' and '.join(better)} did at least as well in both"
-        drift_alone = not any(score for key, score in own["scores"].items() if not is_domain_score(key))
-        if learned == -1 or lost:
-            kept = "kept part of"
-        elif behind or doubts or drift_alone:
-            kept = "may have kept"
+    if score := own["scores"].get(leading):
+        if _got_worse(own):
+            did = "got worse on"
+        elif test := score["on_base"]:
+            did = "learned" if min(sign(test), sign_of_models(test)) > 0 else "did not clearly learn"
         else:
-            kept = "kept"
-        text = f"{name} {kept if moved == -1 else 'did not keep'} its promise on this data: it {said}."
-    losses = [f"It lost {lost}."] if lost else []
-    return " ".join([text, *losses, *doubts])
+            did = "was measured on"
+        beside = {
+            other: methods[other] for other in (BASE, comparison["reference"]) if other in methods.keys() - {main}
+        }
+        unit = "right" if leading == "domain" else score_label(leading)
+        others = _listed(beside, f"scores.{leading}.mean", format_percent)
+        text = f"{name} {did} the domain: {format_percent(score['mean'])} {unit}{others}."
+    else:
+        text = f"{name} was not measured on the domain."
+    return f"{text} It lost {lost}." if (lost := _losses(own["scores"])) else text
 
 
 def _leading_score(result: Record) -> str:
@@ -244,74 +200,16 @@ def _leading_score(result: Record) -> str:
     return next((measure.key for measure in TEXT_MEASURES if result["scores"].get(measure.key)), "domain")
 
 
-def _standing(rival: str, gained: int | None, learned: int | None, moved: int | None, test: Record | None) -> str:
-    """Returns a phrase such as `learned less than SFT but stayed closer to the base model`, or "" without measures.
-
-    `rival` is the rival's label, or empty. `gained` and `learned` are the `sign` of the domain accuracy against the
-    base and the rival. `moved` is the `drift_sign` against the rival, and `test` the paired test of accuracy against
-    it.
-    """
-    said = []
-    if gained is not None and (gained <= 0 or not rival):
-        said.append({1: "learned", 0: "did not clearly learn", -1: "got worse on"}[gained] + " the domain")
-        learned = -1  # To have learned as much as another says nothing then.
-    elif is_behind(test):
-        said.append(f"may have learned less than {rival}")
-        learned = -1
-    elif test and learned == 0 and round(test["difference"]["mean"], 9) >= FAR_AHEAD:
-        said.append(f"may have learned more than {rival}")
-        learned = 1
-    elif learned is not None:
-        said.append({1: "learned more than", 0: "learned about as much as", -1: "learned less than"}[learned])
-        said[0] += f" {rival}"
-    if moved is not None:
-        words = {1: "drifted further from", 0: "drifted as far from", -1: "stayed closer to"}
-        said.append(f"{words[moved]} the base model")
-    return (" but " if learned and learned == moved else " and ").join(said)
-
-
-def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) -> list[str]:
-    """Returns warning sentences about a method's result `own` that significance tests and mean scores would hide.
-
-    They cover a large loss on few questions, very short or long answers, a rival (labelled `other`) that got worse, an
-    outlying seed, and failed judges.
-    """
-    said = []
-    lost = _losses(own["scores"], _is_possible_loss)
-    if lost:
-        said.append(f"It may have lost {lost}; more questions would tell.")
-    words, before = at(own, "words.mean"), at(base, "words.mean")
-    if before and words is not None and not before / 2 <= words <= 2 * before:
-        said.append(f"Its general answers have {format_percent(words / before)} of the base's length.")
-    if (gained := at(rival, f"scores.{_leading_score(own)}.on_base")) and sign_of_models(gained) < 0:
-        said.append(f"{other} got worse on the domain, so beating it says little.")
-    drift, seeds = at(own, "drift.mean"), at(rival, "drift")
-    if None not in (drift, at(seeds, "low")) and seeds["low"] <= drift < seeds["mean"]:
-        least, most = (format_number(seeds[end], 2) for end in ("low", "high"))
-        said.append(f"A seed of {other} drifted no further (its seeds: {least} to {most}).")
-    elif seeds and (furthest := at(own, "drift.high")) is not None and drift < seeds["mean"] <= furthest:
-        said.append(f"One of its seeds drifted at least as far as {other} ({format_number(furthest, 2)}).")
-    whose = {"its own": own, f"{other}'s": rival, "the base's": base}
-    if unjudged := [f"{count:,} of {name}" for name, one in whose.items() if (count := at(one, "unjudged"))]:
-        said.append(f"Answers that no judge could score count as wrong: {', '.join(unjudged)}.")
-    return said
-
-
-def _losses(scores: Mapping[str, Record | None], counts: Callable[[Record], bool]) -> str:
-    """Returns a phrase on how much general ability a model lost, such as `24% of the base's MMLU 5-shot`.
-
-    It covers those `scores`, other than domain accuracy, for which the predicate `counts` is true.
-    """
+def _losses(scores: Mapping[str, Record | None]) -> str:
+    """Returns a phrase on how much general ability a model clearly lost, such as `24% of the base's MMLU 5-shot`."""
     return " and ".join(
         f"{format_percent(1 - _share_kept(score))} of the base's {score_label(key).removesuffix(' kept')}"
         for key, score in scores.items()
-        if not is_domain_score(key) and score and (score.get("aim") or score["retention"] is not None) and counts(score)
+        if not is_domain_score(key)
+        and score
+        and (score.get("aim") or score["retention"] is not None)
+        and is_clear_loss(score)
     )
-
-
-def _is_possible_loss(score: Record) -> bool:
-    is_vague = score.get("aim") and score["low"] is not None and score["high"] - score["low"] > WIDEST_INTERVAL
-    return _share_kept(score) <= LITTLE_KEPT and not (is_vague or is_clear_loss(score))
 
 
 def _share_kept(score: Record) -> float:
@@ -399,7 +297,7 @@ def _claims(measure: Measure, comparison: Record, own: Record, others: dict[str,
     if measure.name == "hidden_context":
         return [_hidden_context(own, others)]
     if measure.name == "drift":
-        return _drift(value, comparison, trained)
+        return [_drift(value, comparison, trained)]
     if measure.name == "words":
         return [] if main == BASE else [_length(value, measure.value(others.get(BASE)), trained)]
     form = _notation(measure, own)
@@ -469,23 +367,14 @@ def _aim(measure: Measure, score: Record, trained: dict[str, Record]) -> Claim:
     return Claim(text, "good" if _meets_aim(score) and score["low"] > LITTLE_KEPT else "even")
 
 
-def _drift(drift: float, comparison: Record, trained: dict[str, Record]) -> list[Claim]:
-    """Returns the report's sentences on the main method's KL divergence from the base model (`drift`).
-
-    They compare it with the other methods and the Pareto front. None is shown in green if the model lost
-    significantly in facts or in a general score.
-    """
-    main = comparison["main"]
+def _drift(drift: float, comparison: Record, trained: dict[str, Record]) -> Claim:
+    """Compares the main method's drift with that of the others. It is never green in a verdict that is red."""
     rival = comparison["reference"]
     other = at(trained.get(rival), "drift.kl")
     text = describe_drift(drift, other, method_label(rival))
     listed = _listed(trained, "drift.kl", lambda value: format_number(value, 2))
-    claims = [Claim(f"D{text[1:]}{listed}.", _tone(-(drift_sign(drift, other) or 0)))]
-    if _leading_score(comparison["methods"][main]) == "domain":  # The front goes by accuracy.
-        claims += _front(main, comparison["methods"])
-    if headline_tone(comparison) == "bad":
-        return [Claim(claim.text) if claim.tone == "good" else claim for claim in claims]
-    return claims
+    won = -(drift_sign(drift, other) or 0)
+    return Claim(f"D{text[1:]}{listed}.", _tone(min(won, 0) if headline_tone(comparison) == "bad" else won))
 
 
 def _domain(measure: Measure, own: Record, others: dict[str, Record], rival: str, score: Record) -> Claim:
@@ -508,22 +397,6 @@ def _domain(measure: Measure, own: Record, others: dict[str, Record], rival: str
         told = f"{abs(gap):.1f} points {'above' if gap > 0 else 'below'}" if gap else "Level with"
         text += f" {told} {method_label(rival)} ({chance(learned)})."
     return Claim(text, "bad" if worse else _tone(tone))
-
-
-def _front(main: str, methods: Record) -> list[Claim]:
-    """Returns the report's sentence, if any, on whether another method Pareto-dominates the method `main`.
-
-    Such a method is at least as good in both accuracy and KL divergence from the base model, and better in one.
-    """
-    if above := methods[main]["dominated_by"]:
-        text = f"{_and(above)} {'reaches' if len(above) == 1 else 'reach'} at least its accuracy with no more drift."
-        return [Claim(text[0].upper() + text[1:] if above[0] == BASE else text, "bad")]
-    rivals = [name for name, one in methods.items() if name not in (main, BASE) and one["dominated_by"] is not None]
-    if above is None or not rivals:
-        return []
-    if below := [name for name in rivals if main in methods[name]["dominated_by"]]:
-        return [Claim(f"At least as accurate as {_and(below)}, with no more drift.", "good")]
-    return [Claim("No other method here is at least as accurate with less drift.")]
 
 
 def _length(words: float, base: float | None, trained: dict[str, Record]) -> Claim:
@@ -566,8 +439,3 @@ def _listed(methods: dict[str, Record], key: str, text: Callable[[float], str]) 
     values = [(method_label(name) if name != BASE else name, at(method, key)) for name, method in methods.items()]
     inside = ", ".join(f"{name} {text(value)}" for name, value in values if value is not None)
     return f" ({inside})" if inside else ""
-
-
-def _and(names: list[str]) -> str:
-    *most, last = ["the base" if name == BASE else method_label(name) for name in names]
-    return f"{', '.join(most)} and {last}" if most else last

@@ -47,7 +47,6 @@ REFINE_HEADINGS = [
     "Similarity and the threshold",
     "Judges",
     "Compatibility gap",
-    "Length and style",
     "Time and cost",
     "Rows before and after",
 ]

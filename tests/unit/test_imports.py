@@ -166,6 +166,13 @@ def test_the_trainer_reaches_no_measurement_recipe_or_file_reader() -> None:
     assert not [path for name, path in paths.items() if f"{name}.".startswith(BEYOND_THE_WALL)]
 
 
+def test_the_trainers_actors_take_a_plan_and_no_config() -> None:
+    for name in [*TRAINER, *(f"actors.distill.{name}" for name in ("flow", "step_runner", "learner_task"))]:
+        assert "Config" not in {
+            node.id for node in ast.walk(ast.parse(MODULES[name].read_text())) if type(node) is ast.Name
+        }
+
+
 def test_only_the_entry_points_import_the_migrations() -> None:
     def importers(target: str) -> set[str]:
         return {room(name) for name, others in IMPORTS.items() if any(room(other) == target for other, _ in others)}

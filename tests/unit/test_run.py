@@ -67,7 +67,7 @@ def test_the_first_line_says_what_is_trained_and_tested_on(
         with pytest.raises(ConfigError, match="stop"):
             running(config, replace(asked, scope=scope), trainings=[(config, Path())]).__enter__()
         line = capsys.readouterr().out.splitlines()[0]  # In the log of a job, too, it is one.
-        started = f"raft on 0 rows of train.jsonl{tested}, model random:tiny in float32, run folder "
+        started = f"RAFT on 0 rows of train.jsonl{tested}, model random:tiny in float32, run folder "
         assert line == f"{started}{config.run.dir}"
 
 
@@ -325,7 +325,7 @@ def test_every_method_is_scored_by_its_own_teacher(
     teachers: list[str] = []
 
     def start(_: Config, *arguments: Any) -> None:
-        teachers.append(arguments[-1])
+        teachers.append(arguments[-2])
         raise RaftError("stop")
 
     for name, value in (

@@ -54,13 +54,14 @@ def three_billion(tiny_model):
     ("answers", "target", "rewords"),
     [(LABELS, "gold", False), (FACTS, "fused", True), (PROSE, "fused", True), (JSON, "gold", False)],
 )
-def test_the_kind_of_answers_decides_target_and_rewording_and_the_method_stays_raft(answers, target, rewords):
+def test_the_kind_of_answers_decides_target_rewording_and_the_name_of_the_method(answers, target, rewords):
     config, told = chosen(answers)
 
     assert (config.target, config.distill.rewordings > 0) == (target, rewords)
     assert (config.refine.fallback_model is not None) == (answers is FACTS)
     assert config.learner.measure_lr
-    assert (config.distill.method, config.plan.needs_rollouts, config.plan.uses_teachers) == ("raft", False, True)
+    assert (config.distill.method.key, config.plan.needs_rollouts, config.plan.uses_teachers) == ("raft", False, True)
+    assert config.distill.method == ("sft_plus" if target == "gold" else "sdft_plus")
     assert config.distill.rehearsal.rows > 0
     assert config.learner.schedule == "linear"
     assert f"learner.epochs={config.learner.epochs}" in told

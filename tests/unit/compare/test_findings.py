@@ -8,8 +8,7 @@ import pytest
 from plain_comparison import compare, evaluation
 
 from raft_ray.compare.findings import DRIFT_ALONE, ONE_SEED, findings
-from raft_ray.evaluate.points import reported
-from raft_ray.report.verdict import FACTS_UNMEASURED, verdict
+from raft_ray.report.verdict import FACTS_UNMEASURED, headline_tone, verdict
 
 QUESTIONS = 200
 
@@ -60,22 +59,8 @@ def test_what_was_not_measured_is_none_and_not_0() -> None:
     assert raft["scores"] == {"domain": None, "ifeval": None, "mmlu 5-shot": None}
     assert (raft["drift"], raft["weight_distance"], raft["dominated_by"]) == (None, None, None)
     assert result["front"] == ["sft", "base"]
-    assert summary(result) == "Nothing can be said of RAFT's promise: domain accuracy was not measured for it and SFT."
+    assert summary(result) == "RAFT was not measured on the domain."
     assert "RAFT: domain accuracy not measured." in findings(result)
-
-
-@pytest.mark.parametrize(
-    ("right", "drift", "words"),
-    [
-        (150, 0.1, "RAFT kept its promise on this data: it learned more than SFT and stayed closer to"),
-        (98, 0.1, "RAFT kept its promise on this data: it learned about as much as SFT and stayed closer to"),
-        (60, 0.1, "RAFT kept part of its promise on this data: it learned less than SFT but stayed closer to"),
-        (150, 0.5, "RAFT did not keep its promise on this data: it learned more than SFT and drifted as far from"),
-        (60, 0.9, "RAFT did not keep its promise on this data: it learned less than SFT and drifted further from"),
-    ],
-)
-def test_the_promise(right: int, drift: float, words: str) -> None:
-    assert summary(compare(_methods(raft=[_block(right, drift)]))) == f"{words} the base model."
 
 
 @pytest.mark.parametrize(
@@ -95,11 +80,11 @@ def test_a_clear_loss_of_any_general_score_is_in_both_headlines_however_small_th
         found["domain"]["accuracy"] = right / QUESTIONS
         return found
 
-    for kept, promise, lost in ((39, "kept its", ""), (30, "kept part of its", f" It lost 25% of the base's {label}.")):
+    for kept, lost in ((39, ""), (30, f" It lost 25% of the base's {label}.")):
         blocks = {"base": block(20, 0.0, 40), "sft": block(100, 0.5, 10), "raft": block(150, 0.01, kept)}
-        said = f"learned more than SFT and stayed closer to the base model.{lost}"
+        said = f"learned the domain: 75% right (base 10%, SFT 50%).{lost}"
         compared = compare({name: [one] for name, one in blocks.items()})
-        assert summary(compared) == f"RAFT {promise} promise on this data: it {said}"
+        assert summary(compared) == f"RAFT {said}"
         of_run = verdict("raft", blocks)
         assert of_run.headline == f"RAFT {said}"
         assert part == "ifeval" or [one.tone for one in of_run.claims if label in one.text] == [
@@ -116,62 +101,28 @@ def test_every_headline_tells_what_was_lost(main: str, rivals: list[str], unmeas
         block["domain"]["accuracy"] = fmean(block["domain"]["correct"])
         block["ifeval"]["prompt_strict"] = fmean(block["ifeval"]["correct"])
         block.update(dict.fromkeys(unmeasured))
-    lost = ". It lost 75% of the base's IFEval (prompt-strict). Its general answers have 10% of the base's length."
+    lost = ". It lost 75% of the base's IFEval (prompt-strict)."
     assert verdict(main, blocks).headline.endswith(lost)
     assert summary(compare({name: [one] for name, one in blocks.items()}, main)).endswith(lost)
 
 
-def test_two_seeds_that_are_worlds_apart_are_called_too_few() -> None:
-    assert summary(compare(_methods(raft=[_block(60, 0.1), _block(140, 0.1)]))) == (
-        "RAFT was trained with too few seeds to say whether it learned the domain (50% right, the base 10%); name more "
-        "in compare.seeds."
-    )
-
-
-def test_seeds_that_are_too_few_for_the_domain_hide_no_loss() -> None:
-    methods = _methods(raft=[_block(45, 0.9, ifeval=2), _block(85, 0.9, ifeval=2)], sft=[_block(180, 0.5)])
-    assert summary(compare(methods)).endswith(
-        "name more in compare.seeds. It learned less than SFT and drifted further from the base model. It lost 90% of "
-        "the base's IFEval (prompt-strict)."
-    )
-
-
 @pytest.mark.parametrize(
-    ("seeds", "said"),
+    ("seeds", "did", "lost"),
     [
-        (
-            [(150, 10), (150, 2)],
-            "RAFT kept part of its promise on this data: it learned more than SFT and stayed closer to the base model. "
-            "It lost 70% of the base's IFEval (prompt-strict).",
-        ),
-        (
-            [(78, 20), (84, 20)],
-            "RAFT kept part of its promise on this data: it learned less than SFT but stayed closer to the base model.",
-        ),
-        ([(0, 20), (12, 20)], "RAFT got worse on the domain but stayed closer to the base model."),
-        (
-            [(116, 30), (124, 40)],
-            "RAFT kept its promise on this data: it learned about as much as SFT and stayed closer to the base model.",
-        ),
+        ([(150, 20)], "learned", False),
+        ([(22, 20)], "did not clearly learn", False),
+        ([(60, 20), (140, 20)], "did not clearly learn", False),
+        ([(150, 10), (150, 2)], "learned", True),
+        ([(45, 2), (85, 2)], "did not clearly learn", True),
+        ([(0, 20), (12, 20)], "got worse on", False),
     ],
 )
-def test_too_few_seeds_hide_no_loss_and_prove_no_gain(seeds: list[tuple[int, int]], said: str) -> None:
-    lines = findings(compare(_methods(raft=[_block(right, 0.1, ifeval) for right, ifeval in seeds])))
-    assert lines[0] == said
-    assert "clear for these models, but too few seeds, p = " in lines[2]
+def test_too_few_seeds_hide_no_loss_and_prove_no_gain(seeds: list[tuple[int, int]], did: str, lost: bool) -> None:
+    compared = compare(_methods(raft=[_block(right, 0.1, ifeval) for right, ifeval in seeds]))
 
-
-@pytest.mark.parametrize(
-    ("sft", "raft", "words"),
-    [
-        (24, 22, "did not clearly learn the domain but stayed closer to the base model."),
-        (100, 24, "did not clearly learn the domain but stayed closer to the base model."),
-        (24, 4, "got worse on the domain but stayed closer to the base model."),
-    ],
-)
-def test_who_learned_nothing_keeps_no_promise(sft: int, raft: int, words: str) -> None:
-    result = compare(_methods(sft=[_block(sft, 0.5)], raft=[_block(raft, 0.1)]))
-    assert summary(result) == f"RAFT {words}"
+    assert summary(compared).startswith(f"RAFT {did} the domain")
+    assert ("It lost" in summary(compared)) == lost
+    assert (headline_tone(compared) == "bad") == (lost or did == "got worse on")
 
 
 def test_a_difference_to_the_base_within_chance_is_called_so() -> None:
@@ -180,14 +131,6 @@ def test_a_difference_to_the_base_within_chance_is_called_so() -> None:
     assert "+2.0 points on the base (within chance, p = 0.12), -38.0 points on SFT (p < 0.001)" in line
     assert "keeps 110% [96% to 126%] of IFEval (prompt-strict), within chance, p = 0.5;" in line
     assert "keeps 100% of MMLU 5-shot;" in line
-
-
-def test_a_promise_that_another_method_keeps_better_is_told() -> None:
-    result = compare(_methods(raft=[_block(100, 0.2)], opd=[_block(120, 0.1)]))
-    assert summary(result) == (
-        "RAFT kept its promise on this data: it learned about as much as SFT and stayed closer to the base model; "
-        "OPD did at least as well in both."
-    )
 
 
 def test_the_lines_of_a_verdict() -> None:
@@ -212,33 +155,8 @@ def test_the_lines_of_a_verdict() -> None:
 def test_the_headline_tells_of_trainings_that_it_lacks() -> None:
     failed = dict.fromkeys(("raft/seed1", "opd/seed1", "sft/seed1"), "no memory")
     headline = findings(compare(_methods(raft=[_block(150, 0.1)])), failed)[0]
-    assert headline.endswith("the base model. This leaves out what failed: raft/seed1, sft/seed1.")
+    assert headline.endswith("SFT 50%). This leaves out what failed: raft/seed1, sft/seed1.")
     assert findings(compare(_methods()), failed)[0] == "RAFT, which this comparison is about, could not be compared."
-
-
-@pytest.mark.parametrize(
-    ("right", "ifeval", "said"),
-    [
-        (15, 5, "may have learned less than SFT but stayed closer to the base model."),
-        (
-            19,
-            0,
-            "learned about as much as SFT and stayed closer to the base model. It may have lost 100% of the base's "
-            "IFEval (prompt-strict); more questions would tell.",
-        ),
-    ],
-)
-def test_too_few_questions_keep_no_promise(right: int, ifeval: int, said: str) -> None:
-    def block(right: int, drift: float, ifeval: int) -> dict[str, Any]:
-        followed = {"correct": [place < ifeval for place in range(40)], "prompt_strict": ifeval / 40}
-        found = evaluation([place < right for place in range(25)], drift)
-        found["domain"]["accuracy"] = sum(found["domain"]["correct"]) / 25
-        return found | {"ifeval": followed}
-
-    blocks = {"base": block(0, 0.0, 5), "sft": block(19, 0.5, 5), "raft": block(right, 0.1, ifeval)}
-    compared = compare({name: [one] for name, one in blocks.items()})
-    assert summary(compared) == f"RAFT may have kept its promise on this data: it {said}"
-    assert verdict("raft", blocks).headline == f"RAFT {said}"
 
 
 def test_a_base_that_scored_0_is_said() -> None:
@@ -251,9 +169,7 @@ def test_a_base_that_scored_0_is_said() -> None:
     assert "IFEval (prompt-strict) 20%, of which the base had none" in line
 
 
-def test_of_a_promise_only_what_was_evaluated_tells() -> None:
-    for methods in (_methods(), {"base": [_block(20, 0.0)], "raft": [_block(90, 0.1)]}):
-        assert "promise" not in " ".join(findings(compare(methods)))
+def test_a_comparison_needs_an_evaluated_method() -> None:
     with pytest.raises(ValueError, match="needs methods"):
         compare({"raft": []})
 
@@ -262,15 +178,8 @@ def test_a_comparison_without_raft_is_about_its_own_main_method() -> None:
     result = compare(_methods(opd=[_block(110, 0.1)]), main="opd")
     assert result["main"] == "opd"
     lines = findings(result)
-    assert lines[0].startswith("OPD kept its promise on this data")
+    assert lines[0].startswith("OPD learned the domain")
     assert not any("RAFT" in line for line in lines)
-
-
-def test_a_comparison_about_the_reference_itself_says_so() -> None:
-    lines = findings(compare(_methods(sft=[_block(100, 0.5)], opd=[_block(110, 0.1)]), main="sft"))
-    assert lines[0] == "SFT is what this comparison is about, and what its other methods are tested against."
-    doubt = " It may have lost 25% of the base's IFEval (prompt-strict); more questions would tell."
-    assert summary(compare(_methods(opd=[_block(110, 0.1)]), main="sft")) == lines[0] + doubt
 
 
 def test_what_the_headline_does_not_rest_on_is_said() -> None:
@@ -280,46 +189,9 @@ def test_what_the_headline_does_not_rest_on_is_said() -> None:
     assert DRIFT_ALONE in findings(compare({name: [without] for name in ("base", "sft", "raft")}))
 
 
-@pytest.mark.parametrize(
-    ("sft", "words", "said"),
-    [
-        ([_block(0, 9)], 80, "SFT got worse on the domain, so beating it says little."),
-        ([_block(100, 0.1), _block(100, 0.1), _block(90, 9)], 80, "A seed of SFT drifted no further (its seeds: 0.1"),
-        ([_block(100, 0.5)], 0, "Its general answers have 0% of the base's length."),
-    ],
-)
-def test_a_model_that_broke_down_leaves_the_promise_in_doubt(sft: list[Any], words: int, said: str) -> None:
-    raft = _block(100, 0.2) | {"length": {"words_mean": words}}
-    headline = summary(compare(_methods(sft=sft, raft=[raft] * len(sft))))
-    assert headline.startswith("RAFT may have kept its promise")
-    assert said in headline
-
-
 def test_beating_a_broken_rival_is_no_good_news() -> None:
     rights = {"base": 20, "sft": 0, "raft": 17}
     domains = {name: {"correct": [i < n for i in range(40)], "accuracy": n / 40, "n": 40} for name, n in rights.items()}
     found = verdict("raft", {name: {"domain": domain} for name, domain in domains.items()})
-    assert "SFT got worse on the domain" in found.headline
+    assert "did not clearly learn the domain" in found.headline
     assert (found.claims[0].tone, "Below the base" in found.claims[0].text) == ("even", True)
-
-
-@pytest.mark.parametrize("metric", ["judged", "contains"])
-def test_a_judge_that_failed_on_the_rivals_answers_casts_doubt_where_it_counts(metric: str) -> None:
-    sft = _block(100, 0.5)
-    sft["domain"] |= {"metric": metric, "judged": {"unjudged": 70}}
-    (sft,) = reported({"sft": {"": [sft]}}, range(QUESTIONS))["sft"][""]
-    said = summary(compare(_methods(sft=[sft], raft=[_block(160, 0.1)])))
-    assert said.startswith("RAFT may have kept") == said.endswith("wrong: 70 of SFT's.") == (metric == "judged")
-
-
-def test_a_seed_that_broke_the_promise_and_answers_without_an_end_cast_doubt() -> None:
-    said = summary(compare(_methods(raft=[_block(100, 0.02), _block(100, 0.6)])))
-    assert said.startswith("RAFT may have kept")
-    assert said.endswith("One of its seeds drifted at least as far as SFT (0.6).")
-    said = summary(compare(_methods(raft=[_block(100, 0.1) | {"length": {"words_mean": 400.0}}])))
-    assert said.endswith("Its general answers have 500% of the base's length.")
-
-
-def test_a_large_lead_that_is_not_proven_is_not_called_level() -> None:
-    rows = {"sft": [_block(60, 0.5), _block(130, 0.5)], "raft": [_block(180, 0.1), _block(182, 0.1)]}
-    assert "it may have learned more than SFT and stayed closer" in summary(compare(_methods(**rows)))

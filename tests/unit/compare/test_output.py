@@ -30,7 +30,7 @@ def test_four_files_with_the_same_numbers(tmp_path: Path) -> None:
     content = json.loads((tmp_path / "compare.json").read_text())
     assert content["methods"]["raft"]["scores"]["domain"]["mean"] == 0.55
     assert content["failed"] == {"opd/seed0": "<b>out | of memory</b>"}
-    assert content["verdict"][0].startswith("RAFT kept its promise")
+    assert content["verdict"][0].startswith("RAFT learned the domain")
 
     rows = list(csv.DictReader((tmp_path / "compare.csv").open()))
     found = {(row["method"], row["measure"]): row for row in rows}

@@ -18,9 +18,9 @@ from raft_ray.compare.plan import (
     inherited,
     left_out,
     main_row,
-    not_inherited,
     plan,
     same_trainings,
+    unused_settings_notice,
 )
 from raft_ray.config import Config, Method, Target, settings
 from raft_ray.errors import ConfigError, ModelError
@@ -116,7 +116,7 @@ def test_a_grid_over_a_key_that_no_row_uses_is_refused(key: str) -> None:
 def test_what_belongs_to_a_method_that_is_no_row_is_told() -> None:
     def note(*keys: str) -> str | None:
         config = _config(*keys)
-        return not_inherited(config, [one.config for one in plan(config, RUN)])
+        return unused_settings_notice(config, [one.config for one in plan(config, RUN)])
 
     assert note("compare.methods=[sft,opd]") is None
     assert note("compare.methods=[sft,raft]", "distill.rehearsal.rows=4") is None

@@ -11,6 +11,7 @@ from raft_ray.checks import check
 from raft_ray.config import Dtype, Method, RefineModelConfig, Target, settings
 from raft_ray.config.keys import explained, hints, keys
 from raft_ray.config.scope import Scope
+from raft_ray.config.streams import METHOD_KEYS
 from raft_ray.errors import ConfigError
 from raft_ray.planning.resources import required_resources, stages
 
@@ -27,7 +28,7 @@ def test_the_documentation_names_every_preset() -> None:
 def test_every_preset_trains_every_method(preset: str) -> None:
     data = [] if preset in ("demo", "smoke") else OWN_DATA
     assert settings.as_written(preset).model.dtype is not Dtype.bfloat16  # which many CPUs emulate, slowly
-    for method in Method:
+    for method in map(Method, METHOD_KEYS):
         config = settings.load(preset, [*data, f"distill.method={method.value}"])
         check(config)
         assert method.value not in config.run.baselines
@@ -35,7 +36,7 @@ def test_every_preset_trains_every_method(preset: str) -> None:
 
 
 def test_the_preset_named_after_a_method_trains_it_and_that_of_raft_has_the_papers_values() -> None:
-    made = {method: settings.load(method.value) for method in Method}
+    made = {method: settings.load(method.value) for method in map(Method, METHOD_KEYS)}
     assert all(config.distill.method is method for method, config in made.items())
     raft = made[Method.raft]
     learner, distill = raft.learner, raft.distill

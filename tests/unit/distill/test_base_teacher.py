@@ -161,7 +161,9 @@ def test_ranks_make_as_many_passes_where_each_gathers_parameters(stage: int, pas
         assert len(made) in (0, 4)
         return 4
 
-    scored = partial(score_with_base, Engine(), config(f"learner.zero_stage={stage}"), EncodedRows(rows), most=most)
+    scored = partial(
+        score_with_base, Engine(), config(f"learner.zero_stage={stage}").plan, EncodedRows(rows), most=most
+    )
     assert len(scored([(trajectory.info, [trajectory])])) == 1
     assert len(made) == passes
     assert student.training

@@ -1,6 +1,7 @@
 """What a rank does step by step, among stand-ins for Ray, DeepSpeed and the pipeline, and how it ends when refused."""
 
 import math
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -341,6 +342,8 @@ def run_rank(monkeypatch: pytest.MonkeyPatch, pipeline: Pipeline, ranks: int, er
     class Rank:
         def __init__(self, *_: Any) -> None:
             begun.append(1)
+
+        awaiting_checkpoint = nullcontext
 
         def run(self) -> None:
             if error:

@@ -16,7 +16,7 @@ from actors.distill.evaluations import BASE, Validation, check_continues
 from raft_ray.config import Config, settings
 from raft_ray.config.score_names import TextScore
 from raft_ray.errors import RaftError
-from raft_ray.evaluate.domain_grader import ResponseGrader
+from raft_ray.evaluate import domain_grader
 from raft_ray.models.output_measures import Drift
 from raft_ray.runs.trained import Trained, read_trained
 from raft_ray.storage.json_files import append_lines
@@ -144,13 +144,14 @@ def test_trained_weights_win_if_they_trail_by_chance_or_belong_to_a_baseline(
 
 @pytest.mark.parametrize(("first_score", "chosen"), [(TextScore.set_f1, 20), (None, 10)])
 def test_a_text_score_chooses_the_weights_if_the_run_began_with_it(
-    tmp_path: Path, first_score: TextScore | None, chosen: int
+    tmp_path: Path, first_score: TextScore | None, chosen: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = validation(config("eval.keep=best"), tmp_path)
     for step, text in ((0, "oak"), (10, "tin"), (20, "tin, zinc")):
-        grader = ResponseGrader(text_score=TextScore.set_f1 if step else first_score)
-        metals = Question("domain", [3], 4, answers=["tin, zinc, lead"], grader=grader)
-        made.questions = replace(ASKED, questions=[ASKED.questions[0], metals])
+        monkeypatch.setattr(
+            domain_grader, "text_score_for", lambda *_, score=TextScore.set_f1 if step else first_score: score
+        )
+        made.questions = validation_set(answers=["tin, zinc, lead"])
         evaluated(made, step, text, 0.1)
 
     assert made.decision(20).weights_of == chosen

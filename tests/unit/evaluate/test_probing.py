@@ -1,4 +1,4 @@
-"""The probes on the evaluation's engine, without Ray and without a model: second turns, samples, and answers that are resumed."""
+"""The probes without Ray and without a model: second turns, samples, and answers that are resumed."""
 
 import json
 import shutil

@@ -58,13 +58,8 @@ def test_only_a_shortfall_beyond_chance_is_red_and_advised(kind, kept, n, tone, 
     assert ("It lost" in found.headline) == is_lost
     assert bool(advise(Run(Path(), "raft", None, evaluation=blocks))) == is_lost
     lines = findings(compared(blocks))
-    assert ("kept part of its promise" in lines[0]) == is_lost
+    assert ("It lost" in lines[0]) == is_lost
     assert words in lines[2]
-
-
-def test_a_single_lost_fact_stays_out_of_the_headline():
-    assert "may have lost" not in verdict("raft", models("near", 0, 1)).headline
-    assert "may have lost 22%" in verdict("raft", models("near", 14, 18)).headline
 
 
 def test_the_p_of_a_shortfall_is_the_doubled_binomial_tail():
@@ -93,7 +88,7 @@ def test_drift_alone_does_not_show_that_nothing_was_lost(stored):
         block.update(stored)
 
     assert "can lose many facts at little drift" in verdict("raft", blocks).claims[-1].text
-    assert findings(compared(blocks))[0].startswith("RAFT may have kept its promise")
+    assert any("can lose many facts at little drift" in line for line in findings(compared(blocks)))
 
 
 @pytest.mark.parametrize(("rank", "fix"), [(0, "the preset auto"), (64, "a lower learner.lr")])

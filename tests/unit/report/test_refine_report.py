@@ -4,7 +4,6 @@ import json
 import tracemalloc
 from collections import Counter
 from pathlib import Path
-from statistics import mean
 from typing import Any
 
 import pyarrow.parquet as pq
@@ -16,8 +15,8 @@ from raft_ray.errors import RaftError
 from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.schema import SUMMARY as SUMMARY_FILE
 from raft_ray.refine.schema import RefinedRow, refined_table, write_summary
-from raft_ray.report import REFINE_REPORT, refine_facts, write_refine_report, write_report
-from raft_ray.report.refine_facts import NEAREST, SAMPLES, Facts, Histogram, Reservoir, read_facts, style, used_range
+from raft_ray.report import REFINE_REPORT, write_refine_report, write_report
+from raft_ray.report.refine_facts import NEAREST, SAMPLES, Facts, Histogram, Reservoir, read_facts, used_range
 
 
 def report(run: Path) -> Page:
@@ -74,7 +73,7 @@ def test_the_rows_nearest_to_tau_can_be_read(page: Page, rows: list[RefinedRow])
     assert [f"row {r['row']} " in after for r in above] == [True] * NEAREST
 
 
-def test_gap_style_time_and_judges_are_told(page: Page, whole: Path, rows: list[RefinedRow]) -> None:
+def test_gap_time_and_judges_are_told(page: Page, whole: Path) -> None:
     sections = page.sections
     gap = json.loads((whole / "refined" / GAP).read_text())
     names = {
@@ -87,9 +86,6 @@ def test_gap_style_time_and_judges_are_told(page: Page, whole: Path, rows: list[
             rise = gap[part][key]
             line = f"{rise['mean']:.3f} {rise['low']:.3f} to {rise['high']:.3f} {rise['n']}"
             assert f"{name} {line}" in sections["Compatibility gap"]
-    words = mean(len((row["rewrite"] or "").replace("-", " ").split()) for row in rows)
-    assert f"Rewrites 400 {words:.3g} " in sections["Length and style"]
-    assert "Gold answers 400 4.43 4 1 4.43" in sections["Length and style"]
     assert "rewrite 5 min 01 s 1.33" in sections["Time and cost"]
     assert "self 81,234 30,011 0" in sections["Time and cost"]
     assert "Cache: 12 hits, 1,188 misses." in sections["Time and cost"]
@@ -190,10 +186,9 @@ def test_the_runs_report_brings_it_along_only_where_rows_were_refined(run: Path)
         write_refine_report(run)
 
 
-def test_memory_does_not_grow_with_the_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_memory_does_not_grow_with_the_rows(tmp_path: Path) -> None:
     refined = tmp_path / "refined"
     refined.mkdir()
-    monkeypatch.setattr(refine_facts, "STYLED", 100)
     table = refined_table([refined_row(number) for number in range(500)])
 
     def peak(parts: int) -> int:
@@ -206,17 +201,8 @@ def test_memory_does_not_grow_with_the_rows(tmp_path: Path, monkeypatch: pytest.
         assert facts.rows == 500 * parts
         return most
 
-    # The first reading also fills the samples of texts.
     few = peak(1)
     assert peak(4) < 1.3 * few
-
-
-def test_the_style_of_many_texts_is_that_of_some_of_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(refine_facts, "STYLED", 20)
-    facts = Facts(TAU)
-    for number in range(300):
-        facts.add(dict(refined_row(number)))
-    assert {kind: found["texts"] for kind, found in facts.styles.items()} == {"gold": 20, "rewrite": 20, "fused": 20}
 
 
 def test_facts_keep_a_few_rows_of_each_kind() -> None:
@@ -249,30 +235,3 @@ def test_a_reservoir_is_a_uniform_sample_in_order() -> None:
         assert len(set(reservoir.items)) == 3
         seen.update(reservoir.items)
     assert all(400 < seen[item] < 600 for item in range(12))
-
-
-@pytest.mark.parametrize(
-    ("text", "words", "sentences", "unfinished"),
-    [
-        ("Paris", 1, 1, 1.0),
-        ("It is 3.5 metres. Yes!", 5, 2, 0.0),
-        ('He said "no." And then he', 6, 2, 1.0),
-        ("Really?! (Yes.)", 2, 2, 0.0),
-        ("東京です。はい", 5, 2, 1.0),
-        ("यह पहला है। यह दूसरा है।", 6, 2, 0.0),
-        ("他说「好。」", 3, 1, 0.0),
-        ("", 0, 0, 0.0),
-    ],
-)
-def test_style_of_one_text(text: str, words: float, sentences: float, unfinished: float) -> None:
-    found = style([text])
-    assert (found["words_mean"], found["sentences_mean"], found["unfinished"]) == (words, sentences, unfinished)
-
-
-def test_variety_is_taken_over_equal_numbers_of_words() -> None:
-    found = style(["one two three four five"] * 40)
-    assert found["variety"] == pytest.approx(0.05)
-    assert style([" ".join(["one two three four five"] * 40)])["variety"] == found["variety"]
-    assert style([])["variety"] is None
-    assert found["words_median"] == 5
-    assert found["words_per_sentence"] == 5

@@ -51,7 +51,7 @@ def test_it_says_what_was_trained_on_what(page: Page) -> None:
 
 def test_the_verdict_is_computed_from_the_evaluation(page: Page) -> None:
     text = page.sections["Verdict"]
-    assert "RAFT learned about as much as SFT and stayed closer to the base model." in text
+    assert "RAFT learned the domain: 38% right (base 16%, SFT 39%)." in text
     assert "Domain accuracy 38% on 320 questions (base 16%, SFT 39%, SDFT 34%, OPD 17%)." in text
     assert "within chance" in text
     assert "Drift 0.061 nats per token, 7.3 times less than SFT (SFT 0.45, SDFT 0.29, OPD 0.015)." in text
@@ -244,7 +244,7 @@ def test_parts_that_were_not_measured_are_named_and_left_blank(run: Path) -> Non
     edit_evaluation(run, change)
     page = report(run)
     assert "Not measured: domain accuracy, IFEval (prompt-strict), weight distance." in page.sections["Verdict"]
-    assert "RAFT stayed closer to the base model." in page.sections["Verdict"]
+    assert "RAFT was not measured on the domain." in page.sections["Verdict"]
     assert "Left out: domain accuracy was not measured" in page.sections["What was gained, what it cost"]
     assert "RAFT 60 steps, peak lr 0.0001 – 0.0613" in page.sections["Results"]
 

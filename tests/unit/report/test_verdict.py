@@ -23,34 +23,17 @@ def measured(accuracy: float, drift: float, words: float = 100.0, n: int = 200) 
 def test_a_loss_is_called_a_loss() -> None:
     methods = {"base": measured(0.2, 0), "sft": measured(0.6, 0.1), "raft": measured(0.3, 0.4, words=20)}
     found = verdict("raft", methods)
-    assert found.headline == (
-        "RAFT learned less than SFT and drifted further from the base model. Its general answers have 20% of the "
-        "base's length."
-    )
-    assert [claim.tone for claim in found.claims] == ["bad", "bad", "bad", "bad", "even"]
+    assert found.headline == "RAFT learned the domain: 30% right (base 20%, SFT 60%)."
+    assert [claim.tone for claim in found.claims] == ["bad", "bad", "bad", "even"]
+    assert "30.0 points below SFT" in found.claims[0].text
     assert "4 times more than SFT" in found.claims[1].text
-    assert "SFT reaches at least its accuracy with no more drift." in found.claims[2].text
+    assert "keep 20% of the base's length" in found.claims[2].text
 
 
-def test_a_gain_bought_with_less_learning_says_but() -> None:
-    methods = {"base": measured(0.2, 0), "sft": measured(0.6, 0.4), "raft": measured(0.3, 0.05)}
-    assert verdict("raft", methods).headline == "RAFT learned less than SFT but stayed closer to the base model."
-
-
-def test_to_learn_as_much_as_another_that_learned_nothing_is_no_merit() -> None:
-    methods = {"base": measured(0.2, 0), "sft": measured(0.2, 0.4), "raft": measured(0.21, 0.05)}
-    headline = "RAFT did not clearly learn the domain but stayed closer to the base model."
-    assert verdict("raft", methods).headline == headline
-    methods["raft"] = measured(0.1, 0.6)
-    headline = "RAFT got worse on the domain and drifted further from the base model."
-    assert verdict("raft", methods).headline == headline
-
-
-def test_training_that_only_hurt_is_worse_than_the_base() -> None:
-    methods = {"base": measured(0.5, 0), "raft": measured(0.2, 0.3)}
-    found = verdict("raft", methods)
-    assert "RAFT got worse on the domain" in found.headline
-    assert any("The base reaches at least its accuracy" in claim.text for claim in found.claims)
+@pytest.mark.parametrize(("accuracy", "did"), [(0.21, "did not clearly learn"), (0.1, "got worse on")])
+def test_the_domain_counts_as_learned_only_beyond_chance(accuracy: float, did: str) -> None:
+    methods = {"base": measured(0.2, 0), "sft": measured(0.2, 0.4), "raft": measured(accuracy, 0.05)}
+    assert verdict("raft", methods).headline.startswith(f"RAFT {did} the domain")
 
 
 def test_a_difference_within_chance_is_no_difference() -> None:
