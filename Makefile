@@ -66,7 +66,7 @@ endef
 .PHONY: help demo bench results docs api-test test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env cpu-env remove-other-build lock browser s3-server llama-cpp clean
 
 help:
-	@echo 'make demo         teach the example FAQ with RAFT+ and SFT, ask it in the words of customers, and write the report'
+	@echo 'make demo         teach the example FAQ with the default and with SFT, ask it in the words of customers, and write the report'
 	@echo 'make bench        measure raft-ray and TRL in turn'
 	@echo 'make results      compare the methods on people'\''s own questions; DATA=FOLDER has the data sets'
 	@echo 'make docs         build the manual into build/site'

@@ -26,7 +26,13 @@ RUNS = (
     *("Granite/mattress/paper", "Granite/booking/paper", "360M/mattress", "360M/booking"),
     "Granite/news/teacher",
 )
-METHODS = {"": "RAFT+", "sft": "SFT", "replay": "InstructReplay", "paper": "RAFT", "teacher": "RAFT+ with the teacher"}
+METHODS = {
+    "": "the default",
+    "sft": "SFT",
+    "replay": "InstructReplay",
+    "paper": "RAFT",
+    "teacher": "the default with the teacher",
+}
 """The label of each method, by the last part of its entry's name."""
 COLUMNS = {
     "right": "right",

@@ -37,7 +37,7 @@ def test_a_finished_run_is_in_the_table_and_is_not_repeated(people, ray_cluster,
         "Granite/labels/sft": (2, 4),
     }
     default, baseline = capsys.readouterr().out.splitlines()[-2:]
-    assert default.startswith("| Granite, labels | RAFT+ |")
+    assert default.startswith("| Granite, labels | the default |")
     assert baseline.startswith("| Granite, labels | SFT |")
 
 

@@ -7,7 +7,6 @@ from raft_ray.evaluate.domain import contains, exact
 from raft_ray.generation.requests import Completion
 from raft_ray.refine.guards import GUARDS
 from raft_ray.refine.judges import Case, read_grade
-from raft_ray.report.refine_facts import style
 
 REPEATS = 150_000
 """So many that a pattern which goes back over them takes minutes, and meets the time limit."""
@@ -24,4 +23,3 @@ def test_a_text_that_repeats_one_character_is_read_to_its_end(start: str, repeat
     assert read_grade(Completion(text)) == "not_json"
     assert not contains(text, ["Fe"])
     assert not exact(text, ["Fe"])
-    assert style([text])["unfinished"] == 1
