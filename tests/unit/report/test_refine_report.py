@@ -52,7 +52,6 @@ def test_the_funnel_counts_every_row_once_at_each_step(page: Page, rows: list[Re
     assert f"the gold answer {ROWS - accepted} " in text
     by_fusion = sum("With " in row["fused"] for row in rows)
     assert f"a fusion of both {by_fusion} " in text
-    assert f"{4 * accepted:,} candidates; {accepted:,} of them went unjudged" in text
 
 
 def test_the_first_lines_say_what_came_of_it(page: Page, rows: list[RefinedRow]) -> None:

@@ -219,7 +219,7 @@ def test_a_run_of_sft_alone_has_no_curves_of_distillation(tmp_path: Path) -> Non
     folder = write_run(tmp_path / "run", ("base", "sft"))
     (folder / "refined" / "part-00000.parquet").unlink()
     page = report(folder)
-    assert "SFT learned the domain, measured against the base model" in page.sections["Verdict"]
+    assert "SFT learned the domain: 39% right (base 16%)." in page.sections["Verdict"]
     assert "No method of this run uses distillation" in page.sections["Training"]
     assert "KL loss" not in page.sections["Training"]
     assert "Left out: this run has no refined/*.parquet" in page.sections["Stage 1: refined answers"]
