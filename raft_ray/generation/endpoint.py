@@ -16,6 +16,7 @@ import logging
 import re
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from email.utils import parsedate_to_datetime
@@ -51,6 +52,9 @@ _BROKEN_OFF = ("abort", "error", "insufficient_system_resource")
 """Values of `finish_reason` that mean that the server aborted generation."""
 _KEY_TO_MEND = {401: ".api_key_env", 403: ".api_key_env", 404: ".model"}
 """Maps an HTTP status to the config key that is most likely wrong."""
+_OPENAI_HOST = "api.openai.com"
+_OWN_HEADERS = ("host", "accept", "connection", "content-", "user-agent", "x-stainless-")
+"""How the names of the headers begin that other hosts get. openai's client adds more from the environment."""
 
 
 class Endpoint:
@@ -73,6 +77,7 @@ class Endpoint:
         self._spent: set[str] = set()
         self._has_answered = False
         self._thinks = False
+        self._omits_opening_tag: bool | None = None  # None until a whole reply has shown it
         self._in_a_row = 0  # chats refused since the last answer
         self.received: list[tuple[Request, Completion]] = []
         """The completions received in the last call. They are kept even if it raised, since they were paid for."""
@@ -89,16 +94,24 @@ class Endpoint:
                 otherwise after ten minutes.
         """
         self.received = []
-        return asyncio.run(self._all(requests, sampling)) if requests else []
+        if not requests:
+            return []
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            return asyncio.run(self._all(requests, sampling))
+        with ThreadPoolExecutor(1) as thread:  # This thread has a loop already, as in a notebook.
+            return thread.submit(asyncio.run, self._all(requests, sampling)).result()
 
     async def _all(self, requests: Sequence[Request], sampling: Sampling) -> list[Completion]:
         logging.getLogger("httpx2").setLevel(logging.WARNING)  # a line for each request otherwise
+        key = api_key(self._key, self._config)
         client = openai.AsyncOpenAI(
             base_url=str(self._config.base_url).rstrip("/"),
-            api_key=api_key(self._key, self._config),
+            api_key=key,
             timeout=self._config.timeout,
             max_retries=self._config.retries,
-            http_client=_HttpClient(self._config.timeout),
+            http_client=_HttpClient(self._config.timeout, key),
         )
         async with client:
             found = await self._each(client, requests, sampling)
@@ -154,6 +167,8 @@ class Endpoint:
                     break
                 self._thinks = True
                 tries.append(found)
+        if not (found.text.strip() or found.trouble):
+            found = replace(found, failed="the reply is empty")
         found = replace(
             found,
             input_tokens=sum(each.input_tokens for each in (*tries, found)),
@@ -173,10 +188,11 @@ class Endpoint:
                 response = await client.chat.completions.with_raw_response.create(**sent)
                 self._has_answered = True
                 completion, has_thought = _completion(response.http_response)
-                self._thinks |= has_thought
+                if has_thought:
+                    self._thinks, self._omits_opening_tag = True, False
                 if request is not _HELLO:
                     self._in_a_row = 0
-                return completion
+                return await self._without_thinking(client, completion, request, sampling)
             except openai.APIError as error:
                 if self._drop_rejected_parameter(error, sent):
                     continue
@@ -189,6 +205,30 @@ class Endpoint:
                     return self._unanswered(error)
                 _log.warning("%s: %s refuses a chat: %s", self._key, self._address, self._why(error))
                 return Completion("", failed=self._why(error))
+
+    async def _without_thinking(
+        self, client: openai.AsyncOpenAI, reply: Completion, request: Request, sampling: Sampling
+    ) -> Completion:
+        """Removes the thinking from a reply's text.
+
+        A chat template may open the block itself. A thought that is cut off then has no tag at all, and only a whole
+        reply of the same model tells it from an answer. If none has come yet, the model is asked for one.
+        """
+        is_opened = begins_with_thinking(reply.text)
+        # Tags in a JSON object are quoted.
+        is_only_closed = "</think>" in reply.text and "<think>" not in reply.text and not reply.text.startswith("{")
+        if is_opened or is_only_closed:
+            self._thinks, self._omits_opening_tag = True, is_only_closed
+            return replace(reply, text=without_thinking(reply.text))
+        if not (reply.truncated and reply.text) or reply.text.startswith("{") or request is _HELLO:
+            if reply.text and not reply.truncated:
+                self._omits_opening_tag = bool(self._omits_opening_tag)
+            return reply
+        if self._omits_opening_tag is None:
+            with_room = Sampling(temperature=0.0, max_new_tokens=_THINKING_TOKENS[1], seed=sampling["seed"])
+            await self._one(client, _HELLO, with_room)
+            self._omits_opening_tag = bool(self._omits_opening_tag)
+        return replace(reply, text="") if self._omits_opening_tag else reply
 
     def _parameters(self, request: Request, sampling: Sampling) -> dict[str, Any]:
         """Builds the API parameters of a request, omitting those that the server has rejected before."""
@@ -262,13 +302,17 @@ class _HttpClient(openai.DefaultAsyncHttpxClient):
     Args:
         limit: the timeout for a whole response, in seconds. openai's own timeout is per read, so a response that
             trickles in would never reach it.
+        key: the endpoint's API key, which is the only credential that a host other than OpenAI's gets.
     """
 
-    def __init__(self, limit: float) -> None:
+    def __init__(self, limit: float, key: str) -> None:
         super().__init__()
-        self._limit = limit
+        self._limit, self._key = limit, key
 
     async def send(self, request: httpx2.Request, **options: Any) -> httpx2.Response:
+        if request.url.host != _OPENAI_HOST:
+            own = {name: value for name, value in request.headers.items() if name.startswith(_OWN_HEADERS)}
+            request.headers = httpx2.Headers(own | {"authorization": f"Bearer {self._key}"})
         try:
             async with asyncio.timeout(self._limit):
                 response = await super().send(request, **options)
@@ -297,7 +341,7 @@ def _asked_pause(response: httpx2.Response) -> float:
 
 
 def _completion(response: httpx2.Response) -> tuple[Completion, bool]:
-    """Returns the chat completion in a response without its thinking, and whether the model has thought.
+    """Returns the chat completion in a response, and whether the server has taken thinking out of its text.
 
     Raises:
         httpx2.DecodingError: for any other response. The client retries it.
@@ -312,6 +356,10 @@ def _completion(response: httpx2.Response) -> tuple[Completion, bool]:
         input_tokens, output_tokens = usage.get("prompt_tokens") or 0, usage.get("completion_tokens") or 0
         thinking = choice["message"].get("reasoning_content") or choice["message"].get("reasoning")
         thinking = thinking or (usage.get("completion_tokens_details") or {}).get("reasoning_tokens")
+        if isinstance(text, list):
+            fault = "its text is a list of unknown parts"
+            thinking = thinking or any(part["type"] == "thinking" for part in text)
+            text = "".join(part["text"] for part in text if part["type"] == "text")
         if not isinstance(text, str | None):
             fault = "its text is no string"
             raise TypeError(type(text))
@@ -321,12 +369,8 @@ def _completion(response: httpx2.Response) -> tuple[Completion, bool]:
     except (AttributeError, LookupError, TypeError, ValueError) as error:
         raise httpx2.DecodingError(fault, request=response.request) from error
     declined = declined or ("content filter" if reason == "content_filter" else None)
-    text = text or ""
-    # A chat template may have opened the block. Tags in a JSON object are quoted.
-    if begins_with_thinking(text) or ("</think>" in text and "<think>" not in text and not text.startswith("{")):
-        text, thinking = without_thinking(text), True
     completion = Completion(
-        "" if declined else text,
+        "" if declined else text or "",
         truncated=reason == "length",
         failed=f"the model declined: {declined}" if declined else None,
         input_tokens=input_tokens,

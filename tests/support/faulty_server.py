@@ -50,6 +50,7 @@ class FaultyServer:
         url: what `base_url` is to be.
         requests: the JSON body of each request.
         keys: the `Authorization` header of each request.
+        headers: all headers of each request, as one text.
         times: when each arrived, `time.monotonic` seconds.
         most: how many it had at the same time, at most.
     """
@@ -57,6 +58,7 @@ class FaultyServer:
     def __init__(self, script: Script) -> None:
         self.requests: list[dict[str, Any]] = []
         self.keys: list[str | None] = []
+        self.headers: list[str] = []
         self.times: list[float] = []
         self.most = 0
         self._now = 0
@@ -84,6 +86,7 @@ class FaultyServer:
             number = len(self.requests)
             self.requests.append(asked)
             self.keys.append(handler.headers["Authorization"])
+            self.headers.append(str(handler.headers))
             self.times.append(time.monotonic())
             self._now += 1
             self.most = max(self.most, self._now)

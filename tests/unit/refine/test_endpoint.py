@@ -301,7 +301,7 @@ def test_a_text_that_the_server_broke_off_is_asked_for_again(reason: str) -> Non
 
 
 def test_an_answer_that_the_token_limit_ends_is_truncated() -> None:
-    with faulty_server(says("half", finish_reason="length"), says(None, finish_reason="length")) as server:
+    with faulty_server(says("half", finish_reason="length"), says("Hi."), says(None, finish_reason="length")) as server:
         model = endpoint(server)
         assert call(model)[0] == Completion("half", truncated=True, input_tokens=7, output_tokens=3)
         assert call(model)[0] == Completion("", truncated=True, input_tokens=21, output_tokens=9)
@@ -359,6 +359,10 @@ def test_a_key_that_cannot_be_one_is_not_shown(monkeypatch: pytest.MonkeyPatch) 
         ({"content": "O", "reasoning_content": "Hm."}, {"content": "Oslo", "reasoning_content": "Hm."}),
         ({"content": "<think>Let me see"}, {"content": "<think>Hm.</think>\n\nOslo"}),
         ({"content": "Hm.</think>"}, {"content": "Hm.</think>Oslo"}),
+        (
+            {"content": [{"type": "thinking", "thinking": []}, {"type": "text", "text": "O"}]},
+            {"content": [{"type": "thinking"}, {"type": "text", "text": "Os"}, {"type": "text", "text": "lo"}]},
+        ),
     ],
 )
 def test_a_model_that_thinks_gets_room_for_it_and_only_its_answer_counts(
@@ -396,3 +400,44 @@ def test_a_pause_of_ten_minutes_is_waited_for(monkeypatch: pytest.MonkeyPatch) -
     with faulty_server(fails(429, retry_after="600"), echo) as server:
         assert call(endpoint(server))[0].text == "HI"
     assert (pauses.count(600), len(server.requests)) == (1, 2)
+
+
+def test_a_thought_that_is_cut_off_before_any_tag_is_no_reply():
+    def thinks(_, asked):
+        if asked["max_tokens"] < 500:
+            return says("The user asks about a capital, so let me think about it", finish_reason="length")
+        return says("Hm.</think>Oslo")
+
+    with faulty_server(thinks) as server:
+        found = call(endpoint(server, concurrency=1), "a", "b")
+
+    assert [(one.text, one.trouble) for one in found] == [("Oslo", None)] * 2
+
+
+@pytest.mark.parametrize("empty", [None, "", " \n", "<think>Hm.</think>", []])
+def test_an_empty_reply_is_asked_for_again_by_the_next_call(empty, tmp_path):
+    with faulty_server(says(empty), echo) as server:
+        model = CachedGenerate(
+            endpoint(server), server.url, CompletionStore(tmp_path / "cache.sqlite"), "judge", scope=""
+        )
+
+        assert [call(model)[0].trouble, call(model)[0].text] == ["failed", "HI"]
+
+
+def test_an_endpoint_answers_inside_a_running_event_loop():
+    async def cell(model):
+        return call(model)
+
+    with faulty_server(echo) as server:
+        assert asyncio.run(cell(endpoint(server)))[0].text == "HI"
+
+
+def test_another_host_gets_none_of_the_environments_values_for_openai(monkeypatch):
+    monkeypatch.setenv("OPENAI_CUSTOM_HEADERS", "X-Gateway-Key: private-1\nAuthorization: Bearer private-2")
+    for name in ("OPENAI_ORG_ID", "OPENAI_PROJECT_ID", "OPENAI_API_KEY", "OPENAI_ADMIN_KEY"):
+        monkeypatch.setenv(name, "private-3")
+    with faulty_server(fails(500, "no"), echo) as server:
+        call(endpoint(server))
+
+    assert server.keys == [f"Bearer {KEY}"] * 2
+    assert "private" not in "".join(server.headers)
