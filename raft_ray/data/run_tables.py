@@ -6,6 +6,7 @@
 
 A copy serves while the keys of `table_keys` keep their values. From the first training step on, it also outlasts a
 change of the user's files. Until then a resumed run reads changed files again, so that a user can still repair them.
+A relative name means the file in the folder where the run read it. A namesake in another folder is never read instead.
 """
 
 import os
@@ -32,6 +33,7 @@ _SOURCE_KEYS = {"train": "data.train", "test": "data.test", "validation": "eval.
 _READING_KEYS = ("data.columns.", "data.turns", "data.system", "data.encoding")
 _TRAINING_KEYS = ("data.train_split", "data.limit", "data.documents.", "model.thinking")
 _SHOWN_FILES = 3
+_NAME_IT = "go to that folder, or name the file that you mean by its whole path"
 
 
 def table_keys(config: Config, name: TableName) -> dict[str, Any]:
@@ -84,8 +86,16 @@ class RunTables:
         self._held[name] = held
         return held.table
 
+    def is_copy(self, name: TableName) -> bool:
+        """Returns whether a table has been read from a run's copy, and not from its source."""
+        return name in self._held and self._held[name].is_copy
+
     def copy_of(self, config: Config, name: TableName) -> Path | None:
-        """Returns the file with the run's copy of a table, or None if the source must be read."""
+        """Returns the file with the run's copy of a table, or None if the source must be read.
+
+        Raises:
+            ResumeError: if a key asks for the source, and its name means another file in the working directory.
+        """
         if name in self.written:  # The documents have been read anew.
             return None
         run_dir = Path(config.run.dir)
@@ -94,12 +104,24 @@ class RunTables:
             folders.append(run_root(self.evaluated_run))
         for folder in folders:
             path = folder / FOLDER / f"{name}.parquet"
-            if not (path.exists() and _agree((reading := stored_reading(path)).keys, table_keys(config, name))):
+            if not path.exists():
                 continue
-            now = _stamps(config, name)
+            reading, keys, now = stored_reading(path), table_keys(config, name), _stamps(config, name)
             changed = [file for file, stamp in now.items() if reading.files.get(file) != stamp]
+            is_same_source = reading.keys.get(_SOURCE_KEYS[name]) == keys[_SOURCE_KEYS[name]]
+            namesakes = [] if _is_working_folder(reading, folder) else [f for f in changed if not home(f).is_absolute()]
+            if not _agree(reading.keys, keys):
+                if folder == run_dir and is_same_source and (known := reading.files.keys() & namesakes):
+                    raise ResumeError(f"{_namesake(name, min(known), reading)}; {_NAME_IT}")
+                continue
+            if namesakes:
+                used = f"so the run's copy in {path} is used"
+                self.notices.append(f"{_namesake(name, namesakes[0], reading)}, {used}; otherwise, {_NAME_IT}")
+                return path
             is_whole = reading.files.keys() <= now.keys()
             if folder == run_dir and is_whole and (changed or reading.bad) and not has_trained(run_dir):
+                if changed and (notice := _reread_notice(name, changed)) not in self.notices:
+                    self.notices.append(notice)
                 return None
             if changed:
                 self.notices.append(_change_notice(name, changed, path))
@@ -130,7 +152,9 @@ class RunTables:
         reader = self.old_reader if self.old_reader and _SOURCE_KEYS[name] not in self.named else read_table
         thinking = name == "train" and config.model.thinking
         table = reader(source, config.data, split=_split(name), check=check, thinking=thinking)
-        return _Held(table, Reading(table_keys(config, name), stamps, list(table.bad), table.notices), is_copy=False)
+        place = os.getcwd(), _working_folder_from(Path(config.run.dir))
+        reading = Reading(table_keys(config, name), stamps, list(table.bad), table.notices, *place)
+        return _Held(table, reading, is_copy=False)
 
 
 def run_root(folder: Path) -> Path:
@@ -155,6 +179,15 @@ def _stamps(config: Config, name: TableName) -> dict[str, str]:
     return source_stamps([*([source] if isinstance(source, str) else source), *system_files])
 
 
+def _working_folder_from(run_dir: Path) -> str:
+    return os.path.relpath(os.getcwd(), run_dir.resolve())
+
+
+def _is_working_folder(reading: Reading, run_dir: Path) -> bool:
+    """Returns whether relative names mean the files that they meant when the table was read."""
+    return reading.folder == os.getcwd() or reading.folder_from_run == _working_folder_from(run_dir)
+
+
 def _agree(stored: dict[str, Any], now: dict[str, Any]) -> bool:
     """Returns whether the stored keys have their values still. A key that is newer than the copy has its default."""
     defaults = flatten(Config())
@@ -173,10 +206,24 @@ def _checked(held: _Held, config: Config, name: TableName, check: Check) -> _Hel
     return _Held(table, replace(held.reading, bad=list(table.bad)), held.is_copy)
 
 
+def _listed(files: list[str]) -> str:
+    more = f" and {len(files) - _SHOWN_FILES:,} more" if len(files) > _SHOWN_FILES else ""
+    return f"{', '.join(files[:_SHOWN_FILES])}{more}"
+
+
 def _change_notice(name: TableName, changed: list[str], copy: Path) -> str:
-    more = f" and {len(changed) - _SHOWN_FILES:,} more" if len(changed) > _SHOWN_FILES else ""
     fix = "name it to `raft-ray eval` as data.test=FILE" if name == "test" else "start a new run with --run-dir"
     return (
-        f"{_SOURCE_KEYS[name]}: {', '.join(changed[:_SHOWN_FILES])}{more} changed after the run read it, so the run's "
-        f"copy in {copy} is used; for the new content, {fix}"
+        f"{_SOURCE_KEYS[name]}: {_listed(changed)} changed after the run read it, so the run's copy in {copy} is used; "
+        f"for the new content, {fix}"
     )
+
+
+def _reread_notice(name: TableName, changed: list[str]) -> str:
+    files = _listed([os.path.abspath(home(file)) for file in changed])
+    return f"{_SOURCE_KEYS[name]}: {files} changed before the run's first step, so it is read again"
+
+
+def _namesake(name: TableName, file: str, reading: Reading) -> str:
+    folder = reading.folder or "the folder where it began"
+    return f"{_SOURCE_KEYS[name]}: {os.path.abspath(file)} differs from what the run read in {folder}"

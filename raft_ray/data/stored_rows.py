@@ -34,6 +34,10 @@ class Reading:
     """A stamp of each local file's content, by its name."""
     bad: list[BadRow]
     notices: list[str]
+    folder: str | None = None
+    """The working directory, against which the relative names were read. Earlier releases did not store it."""
+    folder_from_run: str | None = None
+    """The way from the run folder to `folder`, which stays the same if both are moved together."""
 
 
 def write_table(table: RowTable, reading: Reading, path: Path) -> None:

@@ -153,3 +153,53 @@ def test_rows_are_not_written_through_a_link():
 
     with pytest.raises(RaftError, match="is a link"):
         start()
+
+
+@pytest.fixture
+def elsewhere(workspace, monkeypatch):
+    """Starts a run that takes no step, and goes to a folder with other files of the same names. Returns its run.dir."""
+    start(trains=False)
+    other = workspace / "other"
+    other.mkdir()
+    for name in ("system.txt", *(f"{name}.csv" for name in NAMES)):
+        (other / name).write_text(Path(name).read_text().replace("Paris", "Lyon"))
+    monkeypatch.chdir(other)
+    return f"run.dir={workspace / RUN}"
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_a_resume_from_another_folder_neither_trains_nor_stores_that_folders_files(workspace, elsewhere, name):
+    copy = workspace / RUN / "rows" / f"{name}.parquet"
+    before, tables = copy.read_bytes(), RunTables()
+
+    assert next(iter(tables.read(configured(elsewhere), name))).answer == "Paris"
+    with tables.stored(workspace / RUN):
+        assert copy.read_bytes() == before
+    (notice,) = tables.notices
+    assert str(workspace / "other" / f"{name}.csv") in notice
+
+
+def test_another_way_of_reading_does_not_take_the_file_of_another_folder(elsewhere):
+    with pytest.raises(ResumeError, match=r"^data\.train: "):
+        RunTables().read(configured(elsewhere, "data.limit=1"), "train")
+
+
+def test_a_file_of_another_folder_is_read_if_its_whole_path_is_named(elsewhere):
+    config = configured(elsewhere, f"data.train={Path('train.csv').absolute()}")
+
+    assert next(iter(RunTables().read(config, "train"))).answer == "Lyon"
+
+
+def test_a_file_that_moved_with_its_run_is_read_again_with_a_notice(workspace, monkeypatch):
+    start(trains=False)
+    entries = list(workspace.iterdir())
+    (workspace / "moved").mkdir()
+    for entry in entries:
+        entry.move_into(workspace / "moved")
+    monkeypatch.chdir(workspace / "moved")
+    edit("train.csv")
+    tables = RunTables()
+
+    assert next(iter(tables.read(configured(), "train"))).answer == "Lyon"
+    (notice,) = tables.notices
+    assert str(workspace / "moved" / "train.csv") in notice
