@@ -28,6 +28,7 @@ from raft_ray.models.locations import teacher_folder
 from raft_ray.planning.memory import check_engine_memory, check_memory, object_store_bytes
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
+from raft_ray.runs.model_contents import record_models
 from raft_ray.runs.records import write_event
 from raft_ray.system.machine import Machine, this_machine
 from raft_ray.system.printable import plain
@@ -94,9 +95,11 @@ def running(
                     check_engine_memory(running_now, prepared.folder, cluster_machine())
                 if planned and on_cluster:
                     _check_memory(planned, prepared, cluster_machine())
-                fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)
+                needed = list(chain.from_iterable(models_of(each, scope) for each in configs))
+                fetch_weights(needed, bars)
                 check_node(one for one, _ in trainings)
                 with saved(config, run_dir), prepared.tables.stored(run_dir), notices_logged(run_dir):
+                    record_models(run_dir, (name for name, _ in needed))
                     keep_copy(prepared.tables, run_dir)
                     if Scope.TRAIN in scope:
                         prepared.corrections.store(run_dir)

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from actors.distill.checkpoint import TAG, TrainingState, newest_kept, weights_only
-from actors.distill.model_export import adapter_folder_of, settle_config, write_chat
+from actors.distill.model_export import adapter_folder_of, settle_config, write_chat, write_tokenizer
 from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.config.settings import flatten
@@ -22,7 +22,7 @@ from raft_ray.errors import ConfigError
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.damped_adapter import as_plain_adapter, read_bases, set_bases
-from raft_ray.models.locations import check_links, copy_own_tokenizer, whole_path
+from raft_ray.models.locations import check_links, copy_files, tokenizer_files, whole_path
 from raft_ray.planning.memory import student
 from raft_ray.report.model_card import write_card
 from raft_ray.runs.trained import read_trained
@@ -65,7 +65,7 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
         if key.startswith("learner.lora.") and decided.get(key, value) != value:
             raise ConfigError(f"{key}: the adapter of {said} was trained with another value; export it with that")
     if merged:
-        check_same_base(decided, config, "export the adapter alone")
+        check_same_base(decided, config, run, "export the adapter alone")
     with writing(out):
         out.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=f"{out.name}.", dir=out.parent) as partial:
@@ -73,7 +73,10 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
             folder.mkdir()
             for name, content in files.items():
                 (folder / name).write_bytes(content)
-            copy_own_tokenizer(source, folder)
+            if (run / "model").is_dir():  # The base need not be there any more.
+                copy_files(tokenizer_files(run / "model"), folder)
+            elif not tokenizer_files(folder):
+                write_tokenizer(source, config.model, folder)
             if not merged:
                 write_card(config, folder)
                 folder.rename(out)

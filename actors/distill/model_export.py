@@ -24,7 +24,7 @@ from actors.runtime.remote import FETCH
 from raft_ray import models
 from raft_ray.config import ModelConfig
 from raft_ray.models import rope
-from raft_ray.models.locations import copy_files, copy_own_tokenizer, other_files
+from raft_ray.models.locations import copy_files, other_files, tokenizer_files, tokenizer_folder
 from raft_ray.models.shards import name_shards, save_shard
 from raft_ray.models.transformers4 import add_old_keys
 from raft_ray.models.weight_files import finish_weights
@@ -148,7 +148,7 @@ def export_model(
         if not shards_before:
             _write_settings(config, original, partial)
         if adapter:
-            copy_own_tokenizer(original, adapter_folder_of(partial))
+            copy_files(tokenizer_files(partial), adapter_folder_of(partial))
             # Users delete the large folder, and merge again when they need it.
             trained.write(adapter_folder_of(partial))
         finish_weights(partial)
@@ -195,9 +195,18 @@ def settle_config(folder: Path, base: str, config: ModelConfig, dtype: str | Non
         (folder / "config.json").write_text(json.dumps(said, indent=2) + "\n")
 
 
+def write_tokenizer(original: str, config: ModelConfig, folder: Path) -> None:
+    """Saves the training's tokenizer in `folder`, with a chat template that has its thinking mode and date."""
+    models.load_tokenizer(original, config, date=config.date).save_pretrained(folder)
+    # transformers does not save SentencePiece's own file, from which llama.cpp takes the scores of the pieces.
+    own = tokenizer_folder(original)
+    files = tokenizer_files(own if Path(own).is_dir() else models.weights_folder(own, config))
+    copy_files((path for path in files if path.suffix == ".model"), folder)
+
+
 def write_chat(original: str, config: ModelConfig, folder: Path) -> None:
     """Saves the training's tokenizer, thinking mode, date and stop tokens in `folder`, which has its config.json."""
-    models.load_tokenizer(original, config, date=config.date).save_pretrained(folder)
+    write_tokenizer(original, config, folder)
     add_old_keys(folder)
     # Edit the JSON directly: transformers would not write back every key that it reads.
     generation = folder / "generation_config.json"

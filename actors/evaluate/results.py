@@ -30,12 +30,16 @@ def measured_before(run_dir: Path, folders: dict[str, str]) -> Blocks:
     same = {
         name: block
         for name, block in blocks.items()
-        if "failed" not in block
-        and (name not in folders or block.get("identity") == sources.model_identity(folders[name]))
+        if "failed" not in block and (name not in folders or _is_of(block, folders[name]))
     }
     if has_frames(blocks) and not folders.keys() <= same.keys():
         return {}  # A further model would be asked other questions.
     return same if "base" in same or "base" not in blocks else {}
+
+
+def _is_of(block: dict[str, Any], folder: str) -> bool:
+    """Returns whether a block of `eval.json` is of the model in `folder`. Earlier releases stored samples."""
+    return block.get("identity") in (sources.model_identity(folder), sources.model_identity(folder, sampled=True))
 
 
 def described(folder: str) -> dict[str, Any]:
@@ -68,8 +72,8 @@ def check_same_models(run_dir: Path, folders: dict[str, str]) -> None:
         ours = {name: shown(folder) for name, folder in folders.items()}
         known = read_evaluation(path)["methods"]
         theirs = {name: block.get("model") for name, block in known.items()}
-        identities = {name: sources.model_identity(folder) for name, folder in folders.items()}
-        if ours != theirs and identities != {name: block.get("identity") for name, block in known.items()}:
+        is_same = known.keys() == folders.keys() and all(_is_of(known[name], folders[name]) for name in known)
+        if ours != theirs and not is_same:
             raise ConfigError(
                 f"{path}: has results for {', '.join(map(str, theirs.values()))}, not for {', '.join(ours.values())}; "
                 f"remove that file to measure anew, or {anew}"

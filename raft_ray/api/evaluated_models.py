@@ -57,7 +57,8 @@ def ready_evaluation(
         models.load_chat(measured, config.model)
         # The base that a run's config names may have been trained on since.
         if not (base or model or names(overrides, "model.path")) and (made := read_trained(Path(named))):
-            check_same_base(made.settings, config, "name the base to measure against with model.path=FOLDER")
+            instead = "name the base to measure against with model.path=FOLDER"
+            check_same_base(made.settings, config, Path(named).parent, instead)
     if config.eval.base and not names(overrides, "model.path"):
         return config, measured, config.eval.base, tables
     return config, measured, original if has_base else None, tables

@@ -36,22 +36,25 @@ def model_config(config: Config, name: str) -> ModelConfig:
     )
 
 
-def generator_identity(config: Config, name: str) -> str:
+def generator_identity(config: Config, name: str, *, sampled: bool = False) -> str:
     """Returns a string that identifies a model (`self`, or a key of `refine.models`) and its settings in cache keys.
 
     It includes an endpoint's address, since two servers may use one name for different models.
+
+    Args:
+        sampled: as for `raft_ray.models.locations.files_identity`.
     """
     if config.refine.is_local(name):
         model = model_config(config, name)
-        return local_identity(source(model), model)
+        return local_identity(source(model), model, sampled=sampled)
     remote = config.refine.models[name]
     return f"{str(remote.base_url).rstrip('/')} {remote.model}"
 
 
-def local_identity(folder: str, model: ModelConfig) -> str:
+def local_identity(folder: str, model: ModelConfig, *, sampled: bool = False) -> str:
     """Returns the `generator_identity` of the model in `folder`, which vLLM runs with the settings `model`."""
     thinks = " thinking" if model.thinking else ""
-    return f"{model_identity(folder)} {model.dtype.value} {model_context(folder, model)}{thinks}"
+    return f"{model_identity(folder, sampled=sampled)} {model.dtype.value} {model_context(folder, model)}{thinks}"
 
 
 def shared_identity(folder: str, model: ModelConfig) -> list[object]:

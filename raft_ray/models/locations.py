@@ -10,7 +10,10 @@ import re
 import shutil
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
+
+import xxhash
 
 from raft_ray.config import ModelConfig, Sections
 from raft_ray.errors import ModelError
@@ -175,38 +178,46 @@ def copy_files(paths: Iterable[Path], folder: Path) -> None:
             shutil.copyfile(path, folder / path.name)
 
 
-def copy_own_tokenizer(name: str, folder: Path) -> None:
-    """Copies the tokenizer files of a model's adapter, if it has any, into `folder`."""
-    if (own := tokenizer_folder(name)) != base_folder(name):
-        copy_files(tokenizer_files(own), folder)
+def model_identity(name: str, *, sampled: bool = False) -> str:
+    """Returns a string that identifies a model: a hash of a folder's files, a Hub name, or a hash of base and adapter.
 
-
-def model_identity(name: str) -> str:
-    """Returns a string that identifies a model: a hash of a folder's files, a Hub name, or a hash of base and
-    adapter.
+    Args:
+        sampled: as for `files_identity`.
     """
     base, adapter = split(name)
     if adapter is not None:
-        both = f"{model_identity(base)} {files_identity(adapter_folder(adapter))}"
+        both = f"{model_identity(base, sampled=sampled)} {files_identity(adapter_folder(adapter), sampled=sampled)}"
         return text_hash(both)
     folder = base_folder(base)
-    return files_identity(Path(folder)) if Path(folder).is_dir() else folder
+    return files_identity(Path(folder), sampled=sampled) if Path(folder).is_dir() else folder
 
 
-def files_identity(folder: Path, kinds: Iterable[str] = _MODEL_FILES) -> str:
-    """Returns a hash of a folder's model files.
+def files_identity(folder: Path, kinds: Iterable[str] = _MODEL_FILES, *, sampled: bool = False) -> str:
+    """Returns a hash of every byte of a folder's model files.
 
-    Large files are sampled, 1 MiB at each of `_SAMPLES` offsets, which is enough to detect changes from training.
+    Args:
+        sampled: read only 1 MiB at each of `_SAMPLES` offsets of a file. That is the form in which run folders store
+            the inputs of their stages, and `raft_ray.runs.model_contents` holds it to the whole content.
     """
     digest = hashlib.sha256()
     for path in sorted(path for path in folder.iterdir() if path.suffix in kinds):
-        size = path.stat().st_size
+        status = path.stat()
+        size = status.st_size
         digest.update(f"{path.name} {size}\n".encode())
         with path.open("rb") as file:
             for number in range(_SAMPLES if size > _SAMPLE else 1):
                 file.seek(max(0, size - _SAMPLE) * number // (_SAMPLES - 1))
                 digest.update(file.read(_SAMPLE))
+        if not sampled and size > _SAMPLE * _SAMPLES:  # The samples cover a smaller file.
+            digest.update(_content_digest(path.absolute(), (size, status.st_mtime_ns, status.st_ctime_ns)))
     return digest.hexdigest()
+
+
+@cache
+def _content_digest(path: Path, _version: tuple[int, ...]) -> bytes:
+    """Hashes a whole file, once for each `_version` of it. XXH3 is faster than a disk, and SHA-256 is not."""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, xxhash.xxh3_128).digest()
 
 
 def other_base(name: str) -> str | None:

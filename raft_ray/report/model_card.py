@@ -25,6 +25,7 @@ from raft_ray.storage.files import write_whole
 from raft_ray.system.hub import COMMIT
 
 CARD = "README.md"
+TEMPLATE = "chat_template.jinja"
 
 
 def write_card(config: Config, folder: Path) -> None:
@@ -78,6 +79,13 @@ def _card(config: Config, folder: Path) -> str:
         "| Setting | Value |\n|---|---|",
         *(f"| {name} | {value} |" for name, value in training.items() if value),
     ]
+    if is_adapter and (folder / TEMPLATE).exists():
+        lines += [
+            "\n## Serving\n",
+            f"The adapter was trained with the chat template in `{TEMPLATE}`, which may differ from the base model's.",
+            "Load the tokenizer from this folder, or give the template to vLLM:\n",
+            f"```\nvllm serve {base or 'BASE'} --enable-lora --lora-modules mine=. --chat-template {TEMPLATE}\n```",
+        ]
     return "\n".join(lines) + "\n"
 
 

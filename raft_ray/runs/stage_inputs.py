@@ -75,10 +75,10 @@ def refine_inputs(config: Config) -> Inputs:
     prompts = load_templates(config.refine)
     return {
         "keys": keys,
-        "embedder": model_identity(config.refine.embedder),
+        "embedder": model_identity(config.refine.embedder, sampled=True),
         "seed": config.run.seed,
         "prompts": {name: RELEASED_EXAMPLES_HASH if name == EXAMPLES else text_hash(prompts[name]) for name in prompts},
-        "models": {name: generator_identity(config, name) for name in models_used(config.refine)},
+        "models": {name: generator_identity(config, name, sampled=True) for name in models_used(config.refine)},
     }
 
 
@@ -86,7 +86,7 @@ def gap_inputs(config: Config, files: Iterable[Path]) -> Inputs:
     """Returns the inputs of the compatibility gap of the refined rows in `files`."""
     model = config.model
     return {
-        "model": (model_identity(source(model)), model.dtype.value, model.context, model.thinking),
+        "model": (model_identity(source(model), sampled=True), model.dtype.value, model.context, model.thinking),
         "teacher": (gap_template(config.teacher), config.teacher.on_long_reference.value),
         "files": [(file.name, file.stat().st_size, file.stat().st_mtime_ns) for file in files],
     }
@@ -104,5 +104,5 @@ def evaluation_inputs(config: Config, test_rows: list[Row] | None) -> Inputs:
     if config.eval.judges:
         prompts = load_judge_prompts(config.eval)
         inputs |= {"eval.judge_prompt": prompts["domain"], "eval.open_prompt": prompts["open"]}
-        inputs["eval.judges"] = [generator_identity(config, name) for name in config.eval.judges]
+        inputs["eval.judges"] = [generator_identity(config, name, sampled=True) for name in config.eval.judges]
     return inputs

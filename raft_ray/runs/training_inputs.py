@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from operator import attrgetter
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import Config, EvalConfig, Keep
 from raft_ray.config.resume import model_settings
 from raft_ray.errors import ConfigError
 from raft_ray.models.loading import stretched_context
-from raft_ray.models.locations import files_identity, model_identity
+from raft_ray.models.locations import files_identity, model_identity, source
+from raft_ray.runs.model_contents import changed_models
 from raft_ray.storage.files import home
 from raft_ray.storage.hashing import hashed
 
@@ -31,10 +33,13 @@ def training_inputs(config: Config) -> Inputs:
     named = {key: attrgetter(key)(config) for key in ("model.path", "model.adapter", "teacher.path")}
     folders = {key: home(name) for key, name in named.items() if name and home(name).is_dir()}
     # An adapter that is named as a model stands on the base that it names.
-    hashes = {
-        f"files of {key}": (files_identity(folder) if key == "model.adapter" else model_identity(str(folder)))[:12]
+    identities = {
+        key: files_identity(folder, sampled=True)
+        if key == "model.adapter"
+        else model_identity(str(folder), sampled=True)
         for key, folder in folders.items()
     }
+    hashes = {f"files of {key}": identity[:12] for key, identity in identities.items()}
     return model_settings(config) | hashes | {"model.context": stretched_context(config.model)}
 
 
@@ -45,7 +50,7 @@ def selection_inputs(config: EvalConfig, validation: Sequence[Row]) -> Inputs:
     return {}
 
 
-def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -> None:
+def check_same_base(settings: Mapping[str, str], config: Config, run_dir: Path, instead: str) -> None:
     """Raises `ConfigError` if the folder `model.path` holds a different model than when training began.
 
     Args:
@@ -53,7 +58,8 @@ def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -
         instead: the alternative to restoring the model, for the message.
     """
     key = "files of model.path"
-    if key in settings and settings[key] != hashed(training_inputs(config)).get(key):
+    is_another = key in settings and settings[key] != hashed(training_inputs(config)).get(key)
+    if is_another or changed_models(run_dir, [source(config.model)]):
         raise ConfigError(
             f"model.path={config.model.path}: holds another model than the one that the run was trained on; put that "
             f"back, or {instead}"

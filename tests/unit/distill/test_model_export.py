@@ -278,6 +278,8 @@ def test_an_adapter_that_comes_alone_is_merged_into_the_original_weights(origina
     found = load_model(str(tmp_path / "model"), MODEL).state_dict()
     assert all(torch.equal(found[name], tensor) for name, tensor in full_tensors(learner, 0))
     assert (tmp_path / "adapter" / "adapter_config.json").read_bytes() == files["adapter_config.json"]
+    templates = [(tmp_path / name / "chat_template.jinja").read_text() for name in ("adapter", "model")]
+    assert templates[0] == templates[1]
 
 
 @pytest.fixture

@@ -24,7 +24,7 @@ from raft_ray.errors import ModelError
 from raft_ray.models import adapters
 from raft_ray.models.adapters import ALL, adapted_layers, add_adapter, base_parameters, target_modules
 from raft_ray.models.head import Head, last_hidden
-from raft_ray.models.locations import copy_own_tokenizer
+from raft_ray.models.locations import copy_files, tokenizer_files
 
 LORA = LoraConfig(rank=3, alpha=12)
 KINDS = {
@@ -292,5 +292,5 @@ def test_an_adapters_own_chat_template_is_the_models_and_goes_with_what_is_made_
     assert tokenizer.decode(own) == "<|im_start|>the user\nHi<|im_end|>\n<|im_start|>the assistant\n"
     assert prompt(models.resolve(name)) == prompt(f"{name} + {following}") == own
     assert prompt(str(following)) == prompt(str(tiny_model)) == plain
-    copy_own_tokenizer(name, following)
+    copy_files(tokenizer_files(adapter), following)
     assert prompt(str(following)) == own
