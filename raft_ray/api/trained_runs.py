@@ -9,13 +9,15 @@ from typing import Any
 
 from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
-from raft_ray.errors import ConfigError, DataError
+from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.runs.folders import check_one_training
 from raft_ray.storage.files import exists
 from raft_ray.system.hub import COMMIT
 
 SYSTEM_SAMPLE_ROWS = 256
 """The rows that are read to find the system prompt of a run that has not stored it."""
+CONVERSATION_CONTEXT = 4096
+"""The tokens of a served conversation. A run's own context often has room for only one question and its answer."""
 
 
 @dataclass(frozen=True)
@@ -35,6 +37,23 @@ class TrainedRun:
         from raft_ray import models
 
         return self.config.eval.base or models.source(self.config.model)
+
+    def for_conversations(self, overrides: Sequence[str] = ()) -> TrainedRun:
+        """Returns the run with a context that holds a conversation, unless `overrides` set `model.context`.
+
+        The context stays within the length up to which the model computes as it did in the training.
+        """
+        from raft_ray import models
+
+        model = self.config.model
+        if model.context is None or model.context >= CONVERSATION_CONTEXT:
+            return self
+        if settings.names(list(overrides), "model.context"):
+            return self
+        with suppress(ModelError):  # The model's config states no limit.
+            limit = models.model_context(str(self.model), replace(model, context=None))
+            model = replace(model, context=max(model.context, min(CONVERSATION_CONTEXT, limit)))
+        return replace(self, config=replace(self.config, model=model))
 
     def system_prompt(self, overrides: Sequence[str] = ()) -> str | None:
         """Returns the system prompt that most of the training rows had. Raises `ConfigError`.

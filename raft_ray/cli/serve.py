@@ -17,12 +17,12 @@ def serve_run(
 ) -> None:
     """Serve the trained model on this machine, with OpenAI's API.
 
-    vLLM gets the run's system prompt, decoding, precision and context.
+    vLLM gets the run's system prompt, decoding and precision.
     Flags after -- go to vLLM.
 
     [bold]Examples[/bold]
       raft-ray serve runs/mine
-      raft-ray serve runs/mine model.context=4096 --port 8080
+      raft-ray serve runs/mine model.context=8192 --port 8080
       raft-ray serve runs/mine -- --max-num-seqs 8
     """
     given = overrides or []
@@ -30,4 +30,4 @@ def serve_run(
     trained = open_run(run, keys)
     from raft_ray.serving.vllm_server import serve
 
-    serve(trained, trained.system_prompt(keys), port, given[len(keys) :])
+    serve(trained.for_conversations(keys), trained.system_prompt(keys), port, given[len(keys) :])

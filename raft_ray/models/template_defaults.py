@@ -1,6 +1,6 @@
-"""Writes a run's thinking mode and date into a chat template, so that a server renders the prompts of the training.
+"""Writes a run's thinking mode, date and system prompt into a chat template, so that a server renders its prompts.
 
-Both stand before the template's own text, on its first line. They use only the part of Jinja that llama.cpp reads.
+They stand before the template's own text, on its first line. They use only the part of Jinja that llama.cpp reads.
 """
 
 import json
@@ -14,6 +14,7 @@ SWITCHES = {
 """Maps each template variable that toggles thinking to a regex that detects its use in a template."""
 _GUARD = "{{ '' }}"
 """Follows a block, which would otherwise swallow a line break at the start of the template."""
+_ESCAPES = str.maketrans({"\\": r"\\", "'": r"\'", "\n": r"\n", "\r": r"\r"})
 _DATE_CALL = re.compile(r"""\bstrftime_now\((?:(["'])([^"'\\]*)\1\))?""")
 _FIXED_DATE = re.compile(r"\{%- macro strftime_now\(format\) %\}.*?\{% endmacro %\}" + re.escape(_GUARD))
 
@@ -42,3 +43,20 @@ def with_date(template: str, day: str | None) -> str:
     midnight = datetime.combine(date.fromisoformat(day), time())
     texts = json.dumps({each: midnight.strftime(each) for each in formats}, ensure_ascii=False)
     return f"{{%- macro strftime_now(format) %}}{{{{ {texts}[format] }}}}{{% endmacro %}}{_GUARD}{template}"
+
+
+def with_fixed_thinking(template: str, thinking: bool) -> str:
+    """Returns `template` with a thinking switch that no request can change.
+
+    Ollama and llama.cpp turn thinking on by themselves wherever a template has a switch.
+    """
+    for name, pattern in SWITCHES.items():
+        if re.search(pattern, template):
+            template = f"{{%- set {name} = {str(thinking).lower()} %}}{_GUARD}{template}"
+    return template
+
+
+def with_default_system(template: str, system: str) -> str:
+    """Returns a chat template that puts `system` before each chat that has no system message."""
+    default = f"{{% set messages = [{{'role': 'system', 'content': '{system.translate(_ESCAPES)}'}}] + messages %}}"
+    return f"{{%- if messages[0]['role'] != 'system' %}}{default}{{% endif %}}{_GUARD}{template}"

@@ -1,20 +1,18 @@
 """Writes the `Modelfile` with which Ollama gives a model the prompts and the decoding of its evaluation.
 
-Ollama does not run a model's Jinja template. Its Go template is therefore made of the texts that the Jinja template
-writes around the messages of a sample chat.
+Ollama runs a model's Jinja template only from version 0.30 on, and only if that has tools or thinking. Its Go
+template is therefore made of the texts that the Jinja template writes around the messages of a sample chat.
 """
 
 import json
 import re
 
 from raft_ray import models
-from raft_ray.api.trained_runs import TrainedRun
-from raft_ray.errors import ModelError
+from raft_ray.api.trained_runs import CONVERSATION_CONTEXT, TrainedRun
+from raft_ray.errors import DataError, ModelError
 from raft_ray.models.chat import Chat
 
-MIN_CONTEXT = 4096
-"""Ollama's own default. A run's context often has room for only one question and its answer."""
-_MARK = "RaftRayMessage"
+_MARK, _SYSTEM_MARK = "RaftRayMessage", "RaftRaySystem"
 
 
 def modelfile(run: TrainedRun, system: str | None, weights: str) -> str:
@@ -28,7 +26,7 @@ def modelfile(run: TrainedRun, system: str | None, weights: str) -> str:
     parameters = [
         ("temperature", "0"),
         ("repeat_penalty", "1"),
-        ("num_ctx", str(max(MIN_CONTEXT, config.context or 0))),
+        ("num_ctx", str(max(CONVERSATION_CONTEXT, config.context or 0))),
     ]
     parameters += [("stop", f'"{chat.tokenizer.decode([stop])}"') for stop in chat.stop_ids]
     lines += [f"PARAMETER {name} {value}" for name, value in parameters if value.isprintable()]
@@ -36,17 +34,32 @@ def modelfile(run: TrainedRun, system: str | None, weights: str) -> str:
 
 
 def go_template(chat: Chat, system: str | None) -> str:
-    """Returns a template for Ollama that renders chats without tools as `chat` does, with `system` as the default."""
-    default = [{"role": "system", "content": system}] if system else []
-    opening, to_reply = _texts_around(chat, default, ["user"])
-    _, to_answer, to_question, _ = _texts_around(chat, default, ["user", "assistant", "user"])
-    to_system, from_system, _ = _texts_around(chat, [], ["system", "user"])
-    is_last = "eq (len (slice $.Messages $place)) 1"
+    """Returns a template for Ollama that renders chats without tools as `chat` does, with `system` as the default.
+
+    The default is rendered here, since a Jinja template may change it. A request's own is put in as it is.
+    """
+    default = _go_chat(chat, system)
+    try:
+        own = _go_chat(chat, _SYSTEM_MARK)
+    except DataError:  # The model has no system role, so the text opens the first question.
+        own = _go_chat(chat, None, before_first="{{$.System}}\n\n")
+    is_default = f"or (not .System) (eq .System {_go_string(system or '')})"
+    return f"{{{{if {is_default}}}}}{default}{{{{else}}}}{own}{{{{end}}}}"
+
+
+def _go_chat(chat: Chat, system: str | None, before_first: str = "") -> str:
+    """Returns the Go template for the chats with one system prompt. A model may have it before its last question."""
+    before = [{"role": "system", "content": system}] if system else []
+    to_only, to_reply = _texts_around(chat, before, ["user"])
+    to_first, to_answer, to_question, _, to_last, _ = _texts_around(chat, before, [*("user", "assistant") * 2, "user"])
+    is_last, is_before_last = (f"eq (len (slice $.Messages $place)) {count}" for count in (1, 2))
     return (
-        f"{{{{if .System}}}}{to_system}{{{{.System}}}}{from_system}{{{{else}}}}{opening}{{{{end}}}}"
+        '{{$answered := false}}{{range .Messages}}{{if eq .Role "assistant"}}{{$answered = true}}{{end}}{{end}}'
+        f"{{{{if $answered}}}}{to_first}{{{{else}}}}{to_only}{{{{end}}}}{before_first}"
         "{{range $place, $message := .Messages}}"
         f'{{{{if eq .Role "user"}}}}{{{{.Content}}}}{{{{if {is_last}}}}}{to_reply}{{{{else}}}}{to_answer}{{{{end}}}}'
-        f'{{{{else if eq .Role "assistant"}}}}{{{{.Content}}}}{{{{if not ({is_last})}}}}{to_question}{{{{end}}}}'
+        '{{else if eq .Role "assistant"}}{{.Content}}'
+        f"{{{{if {is_before_last}}}}}{to_last}{{{{else if not ({is_last})}}}}{to_question}{{{{end}}}}"
         "{{end}}{{end}}"
     )
 
@@ -59,7 +72,7 @@ def _texts_around(chat: Chat, before: list[dict[str, str]], roles: list[str]) ->
     texts = str(chat.tokenizer.decode(ids, clean_up_tokenization_spaces=False)).split(_MARK)
     if len(texts) != len(roles) + 1:
         raise ModelError("the model's chat template does not write each message once, so Ollama cannot follow it")
-    return [f"{{{{{_go_string(text)}}}}}" for text in texts]
+    return ["{{$.System}}".join(f"{{{{{_go_string(part)}}}}}" for part in text.split(_SYSTEM_MARK)) for text in texts]
 
 
 def _go_string(text: str) -> str:

@@ -17,9 +17,11 @@ from raft_ray.config import Config
 from raft_ray.data.chats.tools import has_tools
 from raft_ray.data.taught_rows import read_taught
 from raft_ray.errors import ConfigError
+from raft_ray.models.template_defaults import with_default_system
 from raft_ray.planning.demands import engine_bytes, usable_gpu_bytes
 from raft_ray.planning.layout_search import AMPLE_CONTEXTS, AMPLE_ENGINE_BYTES
 from raft_ray.planning.memory import CUDA_CONTEXT_BYTES
+from raft_ray.planning.model_sizes import model_size
 from raft_ray.planning.placement import usable_machine
 from raft_ray.system.machine import Machine, has_cpu_vllm
 from raft_ray.system.vllm_defaults import VLLM_DEFAULTS
@@ -37,6 +39,14 @@ TOOL_PARSERS = {
     "Environment: ipython": "llama3_json",
 }
 """vLLM's parser of tool calls, by a mark in the chat template. The first mark that the template has decides."""
+REASONING_PARSERS = {
+    "qwen3": {"<think>", "</think>"},
+    "gemma4": {"<|channel>", "<channel|>"},
+    "seed_oss": {"<seed:think>", "</seed:think>"},
+    "olmo3": {"Ġ</", "</", "think", ">"},
+}
+"""vLLM's parsers of a model's thinking, with the tokens that each needs. The first that the model has decides."""
+KEY_MIDDLEWARE = "raft_ray.serving.api_key.KeyOnEveryRoute"
 
 
 def serve(run: TrainedRun, system: str | None, port: int, flags: Sequence[str]) -> NoReturn:
@@ -61,6 +71,8 @@ def serve(run: TrainedRun, system: str | None, port: int, flags: Sequence[str]) 
     command += ["--served-model-name", run.folder.name, str(run.model)]
     if uses_tools and not any(flag.startswith("--tool-call-parser") for flag in flags):
         command += tool_flags(template)
+    if run.config.model.thinking and not any(flag.startswith("--reasoning-parser") for flag in flags):
+        command += reasoning_flags(set(tokenizer.get_vocab()))
     if system:
         command += ["--chat-template", _private_file(with_default_system(template, system))]
     print(f"The model {run.folder.name} will answer at http://{HOST}:{port}/v1; Ctrl-C stops it", flush=True)
@@ -71,8 +83,11 @@ def server_command(config: Config, model: Path) -> list[str]:
     """Returns the command that serves `model` on loopback, with the precision, context and decoding of `config`."""
     # The program `vllm` fails on the CPU build, because it looks up a package of the name `vllm`.
     command = [sys.executable, "-P", "-m", SERVER_MODULE, "--model", str(model), "--host", HOST]
+    command += ["--middleware", KEY_MIDDLEWARE]
     if has_cpu_vllm():
-        command += ["--enforce-eager", "--kv-cache-memory-bytes", str(round(config.rollout.kv_cache_gib * 2**30))]
+        two_contexts = model_size(config, str(model)).cache_bytes(2 * (config.model.context or 0))
+        cache = max(round(config.rollout.kv_cache_gib * 2**30), two_contexts)
+        command += ["--enforce-eager", "--kv-cache-memory-bytes", str(cache)]
     elif (machine := usable_machine()).gpus:
         command += ["--gpu-memory-utilization", f"{_gpu_share(config, model, machine):g}"]
     # By default vLLM rounds float32 weights to half precision, and samples as the model's publisher has suggested.
@@ -109,11 +124,15 @@ def tool_flags(template: str) -> list[str]:
     return []
 
 
-def with_default_system(template: str, system: str) -> str:
-    """Returns a chat template that puts `system` before each chat that has no system message."""
-    message = {"role": "system", "content": system}
-    default = f"{{% set messages = [{message!a}] + messages %}}"
-    return f"{{% if messages[0]['role'] != 'system' %}}{default}{{% endif %}}{template}"
+def reasoning_flags(vocabulary: set[str]) -> list[str]:
+    """Returns the flags with which vLLM keeps a model's thinking out of `content`, or warns if its tags are unknown."""
+    for parser, tokens in REASONING_PARSERS.items():
+        if tokens <= vocabulary:
+            return ["--reasoning-parser", parser]
+    warn_once(
+        "the model's tags for thinking are unknown; add `-- --reasoning-parser NAME`, as vLLM's manual lists them"
+    )
+    return []
 
 
 def _private_file(text: str) -> str:

@@ -1,17 +1,25 @@
 """A real Ollama on loopback answers from an exported GGUF file as the run's own model does."""
 
+import io
+import json
 import os
 import shutil
 import subprocess
 import sys
 from contextlib import contextmanager
+from pathlib import Path
 
+import httpx2
 import pytest
+import sentencepiece
+from chat_fixture import TEMPLATES
 from http_status import free_port, status_of
 from openai import OpenAI
 from tenacity import retry, stop_after_delay, wait_fixed
+from transformers import AutoModelForCausalLM, AutoTokenizer, MistralConfig
 from typer.testing import CliRunner
 
+from actors.distill.model_export import write_chat
 from raft_ray import models
 from raft_ray.api.trained_runs import open_run
 from raft_ray.cli import app
@@ -109,3 +117,89 @@ def test_no_file_is_replaced(run, tmp_path):
     done = export(run, tmp_path, "--format", "gguf")
 
     assert (done.exit_code, (tmp_path / "Modelfile").read_text()) == (2, "mine")
+
+
+TURNS = (
+    "{% for m in messages if m.role != 'system' %}"
+    "{{ '[' + m.role + ']' + PLACE + m.content + eos_token }}{% endfor %}[assistant]"
+)
+SYSTEM_TEXT = "(messages[0].content.replace(' /no_think', '') if messages[0].role == 'system' else '')"
+SHAPES = {
+    "before-last": TURNS.replace("PLACE", f"({SYSTEM_TEXT} if loop.last else '')"),
+    "no-system": "{% if messages[0].role == 'system' %}{{ raise_exception('no') }}{% endif %}"
+    + TURNS.replace("PLACE", "''"),
+}
+LONG_CHAT = [*CHATS[1], {"role": "assistant", "content": "Rome."}, {"role": "user", "content": "And of Peru?"}]
+
+
+@pytest.fixture
+def spm_run(tmp_path):
+    """A run on a tiny Mistral whose base has SentencePiece's own file, as the published ones do."""
+    base, folder, pieces = tmp_path / "base", tmp_path / "run", io.BytesIO()
+    shape = {"hidden_size": 64, "intermediate_size": 64, "num_attention_heads": 2, "num_key_value_heads": 1}
+    config = MistralConfig(**shape, num_hidden_layers=1, vocab_size=512, sliding_window=None)
+    AutoModelForCausalLM.from_config(config).save_pretrained(base)
+    shutil.copytree(base, folder / "model")
+    lines = (Path(__file__).parents[2] / "README.md").read_text().splitlines()
+    options = {"model_type": "bpe", "byte_fallback": True, "normalization_rule_name": "identity", "minloglevel": 2}
+    sentencepiece.SentencePieceTrainer.train(
+        sentence_iterator=iter(lines), model_writer=pieces, vocab_size=512, **options
+    )
+    (base / "tokenizer.model").write_bytes(pieces.getvalue())
+    said = {"tokenizer_class": "LlamaTokenizer", "bos_token": "<s>", "eos_token": "</s>", "unk_token": "<unk>"}
+    (base / "tokenizer_config.json").write_text(json.dumps(said))
+    (base / "chat_template.jinja").write_text(SHAPES["before-last"])
+    write_chat(str(base), ModelConfig(), folder / "model")
+    settings.save(settings.load("raft", ["model.dtype=float32"]), folder / "config.yaml")
+    return folder
+
+
+def test_llama_cpp_splits_texts_as_sentencepiece_does_and_renders_the_runs_settings(spm_run, tmp_path):
+    shutil.copy(TEMPLATES / "qwen3.jinja", spm_run / "model" / "chat_template.jinja")
+    (spm_run / "system.txt").write_text(system := SYSTEMS["awkward"] + " isn't {% raw %}")
+    done = export(spm_run, tmp_path / "mine.gguf")
+    assert done.exit_code == 0, done.output
+    tokenizer, url = AutoTokenizer.from_pretrained(spm_run / "model"), f"http://127.0.0.1:{(port := free_port())}"
+    pieces = sentencepiece.SentencePieceProcessor(model_file=str(tmp_path / "base" / "tokenizer.model"))
+    command = ["llama-server", "-m", tmp_path / "mine.gguf", "--port", str(port), "-t", "1", "-c", "512"]
+
+    @retry(stop=stop_after_delay(60), wait=wait_fixed(0.2), reraise=True)
+    def post(route, **body):
+        return httpx2.post(f"{url}/{route}", json=body, trust_env=False).raise_for_status().json()
+
+    with subprocess.Popen(command, env={"PATH": PATH}, stderr=subprocess.DEVNULL) as server:
+        try:
+            for text in ("The trained model answers the questions of your table.", "Where is the report written?"):
+                assert post("tokenize", content=text)["tokens"] == pieces.encode(text)
+            meant = [{"role": "system", "content": system}, QUESTION]
+            prompt = tokenizer.apply_chat_template(
+                meant, tokenize=False, add_generation_prompt=True, enable_thinking=False
+            )
+            for switch in ({}, {"chat_template_kwargs": {"enable_thinking": True}}):
+                assert post("apply-template", messages=[QUESTION], **switch)["prompt"] == prompt
+        finally:
+            server.terminate()
+
+
+def test_ollama_places_the_system_prompt_as_the_models_template_does(spm_run, tmp_path):
+    assert export(spm_run, tmp_path / "out", "--format", "gguf").exit_code == 0
+    file = tmp_path / "out" / "Modelfile"
+
+    with ollama(tmp_path) as (create, client):
+
+        def rendered(name, messages):
+            asked = {"model": name, "messages": messages, "stream": False, "_debug_render_only": True}
+            reply = httpx2.post(str(client.base_url.join("/api/chat")), json=asked, timeout=120, trust_env=False)
+            return reply.json()["_debug_info"]["rendered_template"]
+
+        for name, system in (("before-last", "Be brief. /no_think"), ("no-system", None)):
+            (spm_run / "model" / "chat_template.jinja").write_text(SHAPES[name])
+            file.write_text(modelfile(open_run(spm_run), system, "model.gguf"))
+            create(name, file)
+            default = [{"role": "system", "content": system}] if system else []
+            render = AutoTokenizer.from_pretrained(spm_run / "model").apply_chat_template
+            for chat in (*CHATS, LONG_CHAT):
+                assert rendered(name, chat).replace(" ", "") == render([*default, *chat], tokenize=False).replace(
+                    " ", ""
+                )
+        assert "French" in rendered("no-system", [{"role": "system", "content": "Answer in French."}, QUESTION])

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import httpx2
 import pytest
 from refine_runs import make_config, refine, summary
 from vllm_server import serving
@@ -16,7 +17,7 @@ from raft_ray.generation.requests import Completion, Request
 from raft_ray.refine.judges import SCORES, Case, LlmJudge
 from raft_ray.serving.vllm_server import server_command
 
-NAME = "smollm2"
+NAME, KEY = "smollm2", "the-servers-key"
 CASES = [
     Case(f"What is the symbol of {name}?", symbol, f"The symbol of {name} is {symbol}.")
     for name, symbol in [("gold", "Au"), ("iron", "Fe"), ("tin", "Sn"), ("neon", "Ne"), ("zinc", "Zn"), ("lead", "Pb")]
@@ -27,13 +28,18 @@ CASES = [
 def base_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     model = Path(models.weights_folder(DEFAULT_MODEL, ModelConfig()))
     command = server_command(settings.load("raft", ["model.context=1024", "rollout.kv_cache_gib=1"]), model)
-    command += ["--served-model-name", NAME, "--max-num-seqs", "8"]
+    command += ["--served-model-name", NAME, "--max-num-seqs", "8", "--api-key", KEY]
     with serving(command, tmp_path_factory.mktemp("server") / "log") as url:
         yield url
 
 
+@pytest.fixture(autouse=True)
+def _key(monkeypatch):
+    monkeypatch.setenv("SERVER_KEY", KEY)
+
+
 def endpoint(base_url: str, **changes: Any) -> Endpoint:
-    values = {"base_url": base_url, "model": NAME, "retries": 1, "timeout": 120.0}
+    values = {"base_url": base_url, "model": NAME, "retries": 1, "timeout": 120.0, "api_key_env": "SERVER_KEY"}
     return Endpoint(NAME, RefineModelConfig(**(values | changes)))
 
 
@@ -122,3 +128,13 @@ def test_stage_1_with_every_model_behind_the_server(base_url: str, tmp_path: Pat
     spent = found["models"]["server"]
     assert (spent["failed"], spent["cost"]) == (0, spent["output_tokens"])
     assert all(0 < role["asks"] < role["input_tokens"] for role in found["roles"].values())
+
+
+@pytest.mark.parametrize("route", ["invocations", "tokenize", "v1/chat/completions"])
+def test_every_route_asks_for_the_servers_key(base_url, route):
+    url = base_url.removesuffix("v1") + route
+    asked = {"model": NAME, "messages": [{"role": "user", "content": "Hi"}], "max_tokens": 1}
+    keys = [{}, {"Authorization": "Bearer other"}, {"Authorization": f"Bearer {KEY}"}]
+    replies = [httpx2.post(url, json=asked, headers=key, timeout=120, trust_env=False) for key in keys]
+
+    assert [reply.status_code for reply in replies] == [401, 401, 200]

@@ -1,5 +1,6 @@
 """`raft-ray serve` gives vLLM the settings that a run's training calls for."""
 
+import json
 import os
 import shutil
 import socket
@@ -18,7 +19,12 @@ from raft_ray.cli import app
 from raft_ray.config import settings
 from raft_ray.data.chats.tools import read_tools
 from raft_ray.data.taught_rows import Taught, TaughtRow
-from raft_ray.serving.vllm_server import TOOL_PARSERS, server_command, tool_flags
+from raft_ray.serving.vllm_server import (
+    REASONING_PARSERS,
+    TOOL_PARSERS,
+    server_command,
+    tool_flags,
+)
 from raft_ray.system.machine import GIB, Machine
 
 AWKWARD = "Say \"hi\" 'so' {{ 7 * 7 }} %} \\n\nGrüße 🙂"
@@ -49,7 +55,9 @@ def test_the_server_is_private_and_has_the_runs_precision(serve):
 
     assert (server.value("--host"), server.value("--dtype")) == ("127.0.0.1", "float32")
     assert server.env["VLLM_NO_USAGE_STATS"] == "1"
-    assert not {"--tool-call-parser", "--chat-template", "--trust-remote-code"} & set(server.command)
+    assert not {"--tool-call-parser", "--reasoning-parser", "--chat-template", "--trust-remote-code"} & set(
+        server.command
+    )
 
 
 def test_the_server_compiles_no_sampler_unless_the_user_asks_for_it(serve, monkeypatch):
@@ -130,3 +138,30 @@ def test_vllm_has_every_parser():
     from vllm.tool_parsers import ToolParserManager
 
     assert set(TOOL_PARSERS.values()) <= set(ToolParserManager.list_registered())
+
+
+@pytest.mark.parametrize(("limit", "served"), [(32768, 4096), (2048, 2048)])
+def test_the_server_has_room_for_a_conversation(run, serve, limit, served):
+    settings.save(settings.load("smoke", ["model.context=256", "rollout.kv_cache_gib=0.0001"]), run / "config.yaml")
+    file = run / "model" / "config.json"
+    file.write_text(json.dumps(json.loads(file.read_text()) | {"max_position_embeddings": limit}))
+    server = serve()
+
+    assert int(server.value("--max-model-len")) == served
+    assert int(server.value("--kv-cache-memory-bytes")) > 0.0001 * GIB
+
+
+@pytest.mark.parametrize("tokens", [["<think>", "</think>"], ["Ġ</", "</", "think"]])
+def test_the_content_of_a_model_that_thinks_is_its_answer(run, serve, tokens):
+    from vllm.entrypoints.openai.chat_completion.protocol import ChatCompletionRequest
+    from vllm.reasoning import ReasoningParserManager
+
+    tokenizer = AutoTokenizer.from_pretrained(run / "model")
+    tokenizer.add_tokens(tokens)
+    tokenizer.save_pretrained(run / "model")
+    parser = ReasoningParserManager.get_reasoning_parser(serve("model.thinking=true").value("--reasoning-parser"))
+    request = ChatCompletionRequest(messages=[user("When?")])
+
+    reasoning, content = parser(tokenizer).extract_reasoning("<think>\nLook it up.\n</think>\nAt nine.", request)
+    assert (reasoning.strip(), content.strip()) == ("Look it up.", "At nine.")
+    assert set(REASONING_PARSERS) <= set(ReasoningParserManager.list_registered())
