@@ -35,7 +35,11 @@ RUN if [ "$VARIANT" = cpu ]; then \
 # For Ray's autoscaler on AWS, which could not install it without root.
 RUN pip install --no-deps boto3==1.45.8 botocore==1.45.8 s3transfer==0.19.5
 
-COPY . .
+# Only the program: a checkout often holds tables, runs and keys too.
+COPY pyproject.toml README.md LICENSE ./
+COPY raft_ray raft_ray
+COPY actors actors
+COPY configs configs
 RUN pip install --no-deps --no-build-isolation -e .
 
 # KubeRay runs as this user; the image holds no secrets and needs no root. Ray's launcher mounts the token file of a

@@ -1,7 +1,7 @@
 # A standing Ray cluster on Kubernetes, for many runs. Needs the KubeRay operator (1.6 or later).
 #
 #   kubectl create secret generic raft-ray-token --from-literal=auth_token="$(openssl rand -hex 32)"
-#   kubectl apply -f cluster/raycluster.yaml
+#   kubectl apply -f cluster/network-policy.yaml -f cluster/raycluster.yaml
 #   kubectl wait --for=condition=RayClusterProvisioned --timeout=30m raycluster/raft-ray
 #   kubectl port-forward service/raft-ray-head-svc 8265:8265 &
 #   export RAY_AUTH_MODE=token RAY_ADDRESS=http://127.0.0.1:8265
@@ -22,6 +22,7 @@ spec:
     rayStartParams:
       dashboard-host: 0.0.0.0
     template:
+      metadata: { labels: { app.kubernetes.io/part-of: raft-ray } }
       spec:
         # The image's user, who else may not write to the volume. NFS leaves owners alone: `chown 1000` it there.
         securityContext: &access { fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch }
@@ -33,12 +34,14 @@ spec:
               - { containerPort: 8265, name: dashboard }
               - { containerPort: 10001, name: client }
               - { containerPort: 8080, name: metrics }
-            env: &env
+            env:
               # Converted models are kept where all nodes find them.
-              - { name: RAFT_RAY_CACHE, value: /mnt/shared/cache }
-              - { name: HF_HOME, value: /mnt/shared/huggingface }
-              - { name: RAY_USAGE_STATS_ENABLED, value: "0" }
-              - { name: VLLM_NO_USAGE_STATS, value: "1" }
+              - &cache { name: RAFT_RAY_CACHE, value: /mnt/shared/cache }
+              - &hub { name: HF_HOME, value: /mnt/shared/huggingface }
+              - &ray-stats { name: RAY_USAGE_STATS_ENABLED, value: "0" }
+              - &vllm-stats { name: VLLM_NO_USAGE_STATS, value: "1" }
+              # CUDA's image would show this pod, which asks for no GPU, all those of its node.
+              - { name: NVIDIA_VISIBLE_DEVICES, value: void }
             resources:
               # The driver runs here, and the finished model is written here.
               requests: { cpu: "4", memory: 32Gi, ephemeral-storage: 50Gi }
@@ -66,12 +69,13 @@ spec:
       maxReplicas: 1
       rayStartParams: {}
       template:
+        metadata: { labels: { app.kubernetes.io/part-of: raft-ray } }
         spec:
           securityContext: *access
           containers:
             - name: ray-worker
               image: raft-ray:gpu
-              env: *env
+              env: &env [*cache, *hub, *ray-stats, *vllm-stats]
               resources:
                 requests: { cpu: "32", memory: 256Gi, ephemeral-storage: 200Gi, nvidia.com/gpu: "8" }
                 limits: { cpu: "32", memory: 256Gi, ephemeral-storage: 200Gi, nvidia.com/gpu: "8" }
@@ -84,6 +88,7 @@ spec:
       maxReplicas: 32
       rayStartParams: {}
       template:
+        metadata: { labels: { app.kubernetes.io/part-of: raft-ray } }
         spec:
           securityContext: *access
           containers:

@@ -256,6 +256,31 @@ def test_every_pod_of_a_kubernetes_cluster_has_the_token_and_the_shared_folder(n
     assert spec["rayVersion"] == LOCK["ray"]
 
 
+@pytest.mark.parametrize("name", ["rayjob.yaml", "raycluster.yaml"])
+def test_only_the_runs_own_pods_reach_its_unguarded_ports_and_the_head_sees_no_gpu(name):
+    spec, policy = manifest(name)["spec"], manifest("network-policy.yaml")["spec"]
+    spec = spec.get("rayClusterSpec", spec)
+    among_pods, from_outside = policy["ingress"]
+
+    for group in (spec["headGroupSpec"], *spec["workerGroupSpecs"]):
+        assert group["template"]["metadata"]["labels"] == policy["podSelector"]["matchLabels"]
+    assert among_pods == {"from": [{"podSelector": policy["podSelector"]}]}
+    assert {each["port"] for each in from_outside["ports"]} == {8265, 8080}
+    head, *workers = ({each["name"]: each["value"] for each in pod["env"]} for pod in containers(spec))
+    assert head.pop("NVIDIA_VISIBLE_DEVICES") == "void"
+    assert workers == [head, head]
+
+
+def test_the_image_gets_the_program_and_none_of_a_users_files():
+    lines = re.findall(r"^COPY (?!--from)(.*) \S+$", (CLUSTER / "Dockerfile").read_text(), re.MULTILINE)
+    program = {"pyproject.toml", "README.md", "LICENSE", "requirements", "raft_ray", "actors", "configs"}
+    everything, *rules = (line for line in (ROOT / ".dockerignore").read_text().splitlines() if line[0] != "#")
+
+    assert set(" ".join(lines).split()) == program
+    assert everything == "*"
+    assert {rule[1:].partition("/")[0] for rule in rules if rule[0] == "!"} == program
+
+
 def test_the_images_user_may_write_to_the_volume_and_its_programs_find_what_they_need() -> None:
     image = (CLUSTER / "Dockerfile").read_text()
     (user,) = re.findall(r"useradd .*--uid (\d+) ", image)
