@@ -44,6 +44,8 @@ def pinned_config(config: Config, scope: Scope, overrides: list[str] | None, tab
     config = deepcopy(config)
     migrate(config, overrides)
     read_as_before(config, tables)
+    if any(source.lower().endswith((".xlsx", ".xlsm")) for source in config.data.sources):
+        _take_workbook_settings(config)
     if "model.path" in config.run.auto and scope is not Scope.EVALUATE:
         _choose_model(config)
     if overrides is not None:
@@ -91,6 +93,20 @@ def check_before_choices(config: Config) -> None:
     """
     if has_cpu_vllm() and not config.learner.num_gpus:
         check_values(config)
+
+
+def _take_workbook_settings(config: Config) -> None:
+    """Gives the keys of `run.auto` the values of the run whose corrected examples are trained."""
+    from raft_ray.review.corrections import workbook_settings
+
+    if not config.run.auto or (config.run.resume and os.path.isfile(os.path.join(config.run.dir, "config.yaml"))):
+        return  # A resumed run keeps the values with which it began.
+    chooser = Chooser(config)
+    for key, value in workbook_settings(config).items():
+        chooser.propose({key: value}, "The workbook's examples were written for this", matters=True)
+        config.run.auto = [each for each in config.run.auto if each != key]
+    for line in chooser.lines:
+        print(line, flush=True)
 
 
 def _choose_model(config: Config) -> None:

@@ -220,7 +220,7 @@ def preflight(
     notes = [models.other_base(name), *tables.notices, *notes, *idle_keys(whole)]
     told = [note for note in dict.fromkeys(notes) if note]
     plan = Prepared(whole_path(folder), context, train, test, told, validation, scope, tokens, earlier=earlier.kept)
-    corrections = read_corrections(config) if trains else Corrections()
+    corrections = read_corrections(config, has_stored_rows=tables.is_copy("train")) if trains else Corrections()
     return replace(plan, config=whole[0], others=whole[1:], tables=tables, corrections=corrections)
 
 

@@ -28,11 +28,14 @@ _COLUMNS = {"messages": "messages", "question": "prompt"} | {
     name: name for name in ("answer", "answers", "rewrite", "fused", "accepted")
 }
 """Maps each exported column to its source column in the refined rows."""
+_MESSAGE = dict.fromkeys(("role", "content"), pa.string())
+_WEIGHT = {"weight": pa.int8()}
 _FUNCTION = pa.struct(dict.fromkeys(("name", "arguments"), pa.string()))
-_TOOL_MESSAGE = pa.struct(
-    dict.fromkeys(("role", "content", "name", "tool_call_id"), pa.string())
-    | {"tool_calls": pa.list_(pa.struct({"id": pa.string(), "type": pa.string(), "function": _FUNCTION}))}
-)
+_TOOL_FIELDS = {
+    "name": pa.string(),
+    "tool_call_id": pa.string(),
+    "tool_calls": pa.list_(pa.struct({"id": pa.string(), "type": pa.string(), "function": _FUNCTION})),
+}
 
 
 def _write_lines(data: Any, out: str) -> None:
@@ -85,14 +88,20 @@ def export(refined: Path, form: str, out: Path) -> int:
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir(parents=True)
     schema = pa.schema([(name, REFINED_SCHEMA.field(column).type) for name, column in _COLUMNS.items()])
-    if with_tools := any(has_tools(row["messages"]) for row in read_refined(files, ["messages"])):
-        schema = schema.set(0, pa.field("messages", pa.list_(_TOOL_MESSAGE))).append(pa.field("tools", pa.string()))
+    with_tools = with_weights = False
+    for row in read_refined(files, ["messages"]):
+        with_tools |= has_tools(row["messages"])
+        with_weights |= any(message["role"] == "assistant" for message in row["messages"])
+    message = _MESSAGE | (_TOOL_FIELDS if with_tools else {}) | (_WEIGHT if with_weights else {})
+    schema = schema.set(0, pa.field("messages", pa.list_(pa.struct(message))))
+    if with_tools:
+        schema = schema.append(pa.field("tools", pa.string()))
     disable_progress_bars()
     try:
         # Rows are streamed to disk through a cache inside the partial folder, which is deleted afterwards.
         data = Dataset.from_generator(
             exported_rows,
-            gen_kwargs={"files": files, "with_tools": with_tools},
+            gen_kwargs={"files": files, "with_tools": with_tools, "with_weights": with_weights},
             features=Features.from_arrow_schema(schema),
             cache_dir=str(partial / "cache"),
         )
@@ -106,16 +115,22 @@ def export(refined: Path, form: str, out: Path) -> int:
     return rows
 
 
-def exported_rows(files: list[Path], with_tools: bool = False) -> Iterator[dict[str, Any]]:
+def exported_rows(files: list[Path], with_tools: bool = False, with_weights: bool = False) -> Iterator[dict[str, Any]]:
     """Reads Parquet files of refined rows, and yields each row for export, its chat ending in the refined answer.
 
-    With `with_tools`, tool calls and definitions are in OpenAI's format. Raises `DataError` naming a broken file.
+    With `with_tools`, tool calls and definitions are in OpenAI's format. With `with_weights`, a chat's last reply has
+    the `weight` 1, and its earlier ones have 0, since they are context or the targets of other rows. Raises `DataError`
+    naming a broken file.
     """
     for row in read_refined(files, [*_COLUMNS.values(), "refused"]):
         if row["refused"] == UNSOLVED:  # Its bare result would teach another trainer's model to guess.
             continue
         chat = [*row["messages"], {"role": "assistant", "content": row["fused"]}]
         fields = _as_openai(chat) if with_tools else {"messages": chat}
+        if with_weights:
+            *before, last = fields["messages"]
+            marked = [message | {"weight": 0} if message["role"] == "assistant" else message for message in before]
+            fields["messages"] = [*marked, last | {"weight": 1}]
         yield {name: row[column] for name, column in _COLUMNS.items()} | fields
 
 

@@ -1,11 +1,15 @@
 """Reads the sheets that stand beside the table in a workbook which `raft-ray export` has written."""
 
+import json
+from collections import defaultdict
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
+from raft_ray.compat.notices import warn_once
 from raft_ray.config import Config
 from raft_ray.data.chats.messages import checked
 from raft_ray.data.files.workbooks import TABLE_SHEET, example_sheets, read_workbook
@@ -20,7 +24,15 @@ HELD_STREAMS = ("neighbours", "rehearsal", "earlier")
 DECLINE = "decline"
 EARLIER = "earlier"
 """The ids of a message that gets the refusal, and of one that gets the answer of an earlier run's row."""
-_COLUMNS = {TABLE_SHEET: ("id",), "rewrites": ("id", "answer", "rewrite"), "messages": ("message", "id")}
+SETTINGS_SHEET = "settings"
+SETTINGS = ("model.path", "distill.refusal")
+"""The keys that the workbook's texts were written for, and that `auto` would otherwise choose anew."""
+_COLUMNS = {
+    TABLE_SHEET: ("id",),
+    SETTINGS_SHEET: ("key", "value"),
+    "rewrites": ("id", "answer", "rewrite"),
+    "messages": ("message", "id"),
+}
 
 
 class LabelledMessage(BaseModel):
@@ -40,7 +52,7 @@ class Corrections(BaseModel):
     """The texts that take the place of written ones. A sheet that the workbook lacks is written as usual."""
 
     ids: dict[int, str] = {}
-    """The id of each of the table's rows that has one, by its line."""
+    """The id of each of the table's rows that has one and whose question is unchanged, by its line."""
     rewrites: dict[str, tuple[str, str]] = {}
     """The answer for which a rewrite was written, and the rewrite, by id."""
     messages: list[LabelledMessage] | None = None
@@ -53,15 +65,34 @@ class Corrections(BaseModel):
             write_whole(run_dir / FOLDER / FILE, self.model_dump_json())
 
 
-def read_corrections(config: Config) -> Corrections:
-    """Returns the corrections in `data.train`, which are empty for any other source. Raises `RaftError`."""
-    run_dir, paths = Path(config.run.dir), [home(source) for source in config.data.sources]
+def stored_corrections(run_dir: Path) -> Corrections:
+    """Returns the corrections with which a run began. Raises `DataError`."""
     stored = run_dir / FOLDER / FILE
-    if config.run.resume and (has_trained(run_dir) or not all(path.exists() for path in paths)):
-        try:
-            return Corrections.model_validate_json(stored.read_bytes()) if stored.exists() else Corrections()
-        except (OSError, ValidationError) as error:
-            raise DataError(f"{stored}: cannot be read; put it back as it was") from error
+    try:
+        return Corrections.model_validate_json(stored.read_bytes()) if stored.exists() else Corrections()
+    except (OSError, ValidationError) as error:
+        raise DataError(f"{stored}: cannot be read; put it back as it was") from error
+
+
+def workbook_settings(config: Config) -> dict[str, str | None]:
+    """Returns the values of `SETTINGS` that a workbook of examples in `data.train` has. Raises `DataError`."""
+    paths = [home(source) for source in config.data.sources]
+    if len(paths) != 1 or SETTINGS_SHEET not in example_sheets(paths[0]):
+        return {}
+    given = {cells["key"].lower(): cells["value"] or None for _, cells in _records(paths[0], SETTINGS_SHEET)}
+    return {key: given[key] for key in SETTINGS if key in given and (given[key] or key != "model.path")}
+
+
+def read_corrections(config: Config, *, has_stored_rows: bool = False) -> Corrections:
+    """Returns the corrections in `data.train`, which are empty for any other source. Raises `RaftError`.
+
+    Args:
+        has_stored_rows: the run trains on its own copy of the rows, to which only its copy of the corrections fits.
+    """
+    run_dir, paths = Path(config.run.dir), [home(source) for source in config.data.sources]
+    has_both = has_stored_rows and (run_dir / FOLDER / FILE).exists()  # Stage 1 alone stores no corrections.
+    if config.run.resume and (has_both or has_trained(run_dir) or not all(path.exists() for path in paths)):
+        return stored_corrections(run_dir)
     for path in paths:
         if sheets := example_sheets(path):
             if len(paths) > 1:
@@ -74,7 +105,9 @@ def read_corrections(config: Config) -> Corrections:
 
 
 def _read(path: Path, sheets: list[str]) -> Corrections:
-    found, seen = Corrections(), set()
+    found = Corrections()
+    seen: dict[str, str] = {}
+    written_for: dict[str, set[str]] = defaultdict(set)
     for line, cells in _records(path, TABLE_SHEET):
         if cells["id"] in seen:
             raise _refusal(
@@ -82,15 +115,37 @@ def _read(path: Path, sheets: list[str]) -> Corrections:
             )
         if cells["id"]:
             found.ids[line] = cells["id"]
-            seen.add(cells["id"])
+            seen[cells["id"]] = _last_message(cells.get("question", ""))
     if "rewrites" in sheets:
-        lines = (cells for _, cells in _records(path, "rewrites") if cells["rewrite"])
+        lines = [cells for _, cells in _records(path, "rewrites") if cells["rewrite"]]
+        lines = [cells for cells in lines if _words(cells.get("means", "")) in ("", seen.get(cells["id"]))]
         found.rewrites = {cells["id"]: (cells["answer"], cells["rewrite"]) for cells in lines}
     if "messages" in sheets:
         found.messages = [_message(path, line, cells) for line, cells in _records(path, "messages") if cells["message"]]
+        for message in filter(lambda each: each.means, found.messages):
+            written_for[message.id].add(_words(message.means))
+    # A message that was moved to another row still names the question of its former row, which is in the table.
+    asked = set(seen.values())
+    if changed := {
+        key for key, now in seen.items() if now and now not in written_for[key] and written_for[key] - asked
+    }:
+        lines_changed = ", ".join(str(line) for line, key in found.ids.items() if key in changed)
+        warn_once(f"{path.name}#{TABLE_SHEET}: the texts for a changed question are written anew (row {lines_changed})")
+        found.ids = {line: key for line, key in found.ids.items() if key not in changed}
     for name in filter(sheets.__contains__, HELD_STREAMS):
         found.held[name] = [_held(path, name, line, cells) for line, cells in _records(path, name) if cells["message"]]
     return found
+
+
+def _words(text: str) -> str:
+    return " ".join(text.split())
+
+
+def _last_message(question: str) -> str:
+    """Returns the question of a cell, which holds a longer chat as JSON."""
+    with suppress(ValueError, LookupError, TypeError, AttributeError):
+        return _words(json.loads(question)[-1]["content"])
+    return _words(question)
 
 
 def _records(path: Path, sheet: str) -> Iterator[tuple[int, dict[str, str]]]:

@@ -4,7 +4,8 @@ import json
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from raft_ray.config import Target, settings
+from raft_ray.config import Config, Target, settings
+from raft_ray.config.references import shown
 from raft_ray.data import Row
 from raft_ray.data.chats.tools import has_tools
 from raft_ray.data.files.workbooks import HELP_SHEET, TABLE_SHEET
@@ -13,20 +14,30 @@ from raft_ray.data.stored_rows import stored_table
 from raft_ray.distill.encoding import target_answer
 from raft_ray.errors import ConfigError
 from raft_ray.matching.sentences import split_yes_or_no
+from raft_ray.models.locations import source, whole_path
 from raft_ray.refine.schema import part_files, read_refined
-from raft_ray.review.corrections import DECLINE, EARLIER, HELD_STREAMS, MESSAGE_STREAMS
+from raft_ray.review.corrected_texts import with_corrected_rewrites
+from raft_ray.review.corrections import (
+    DECLINE,
+    EARLIER,
+    HELD_STREAMS,
+    MESSAGE_STREAMS,
+    SETTINGS_SHEET,
+    stored_corrections,
+)
 from raft_ray.storage.files import not_linked
 from raft_ray.storage.json_files import read_lines
 from raft_ray.storage.spreadsheets import Sheet, write_workbook
 from raft_ray.synthesis.example_lines import Line
 
 HELP = {
-    TABLE_SHEET: "Correct, add or delete rows. Messages are written for each row that has no id.",
-    "rewrites": "The rewrite is trained for the answer. It is written anew if you change the answer in the table.",
+    TABLE_SHEET: "Correct, add or delete rows. Messages are written for each row that has no id or a changed question.",
+    "rewrites": "The rewrite is trained for the answer. It is written anew if you change its row in the table.",
     "messages": f"Each message gets the answer of the row with its id, or the refusal if the id is {DECLINE}.",
     "neighbours": "The model keeps answering these as it did. Delete a line whose answer it should not keep.",
     "rehearsal": "The model keeps answering these as it did. Delete a line whose answer it should not keep.",
     "earlier": "The model keeps the answers of the earlier run. To correct one, add its question to the table.",
+    SETTINGS_SHEET: "The preset auto takes these values, unless the command sets the keys.",
 }
 
 
@@ -35,23 +46,36 @@ def export_examples(run_dir: Path, out: Path) -> dict[str, int]:
     root = run_root(run_dir)
     if not (file := root / FOLDER / "train.parquet").exists():
         raise ConfigError(f"{run_dir}: has no stored rows; write the examples with `raft-ray prepare`, in a new folder")
-    rows = list(stored_table(not_linked(file)))
+    rows = list(table := stored_table(not_linked(file)))
     if any(has_tools(row.messages) for row in rows):
         raise ConfigError(f"{run_dir}: a workbook holds no tool calls; read them with `raft-ray show-prompts --json`")
-    targets = _trained_answers(rows, root, settings.load(str(run_dir)).target)
+    config = settings.load(str(run_dir))
+    corrected = with_corrected_rewrites(table, stored_corrections(root))
+    targets = [
+        target_answer(own, config.target) if own != row else written
+        for row, own, written in zip(rows, corrected, _trained_answers(rows, root, config.target), strict=True)
+    ]
     sheets: dict[str, Sheet] = {
         TABLE_SHEET: list(map(_table_cells, rows)),
         "rewrites": [
-            {"id": row.index + 1, "answer": row.answer, "rewrite": target}
+            {"id": row.index + 1, "answer": row.answer, "rewrite": target, "means": row.prompt}
             for row, target in zip(rows, targets, strict=True)
             if target != row.answer
         ],
         "messages": _message_cells(run_dir, rows, targets),
         **{name: list(map(_held_cells, _lines(run_dir, name))) for name in HELD_STREAMS},
+        SETTINGS_SHEET: _setting_cells(config),
     }
     sheets = {name: cells for name, cells in sheets.items() if cells}
     write_workbook(sheets | {HELP_SHEET: [{"sheet": name, "what to do": HELP[name]} for name in sheets]}, out)
     return {name: len(cells) for name, cells in sheets.items()}
+
+
+def _setting_cells(config: Config) -> Sheet:
+    cells: list[dict[str, object]] = [{"key": "model.path", "value": whole_path(shown(source(config.model)))}]
+    if config.distill.rewordings:  # Otherwise the run has not decided on a refusal.
+        cells.append({"key": "distill.refusal", "value": shown(config.distill.refusal)})
+    return cells
 
 
 def _lines(run_dir: Path, name: str) -> Iterator[Line]:

@@ -26,7 +26,7 @@ BELOW: dict[str, str] = {
     "auto": "synthesis generation planning distill models data matching config base",
     "compare": "checks report evaluate runs models data config base",
     "checks": "review synthesis evaluate refine generation runs planning distill models data matching config base",
-    "review": "synthesis refine distill data matching config base",
+    "review": "synthesis refine distill models data matching config base",
     "report": "documents synthesis evaluate refine generation distill runs models data matching config base",
     "evaluate": "synthesis refine generation models data matching config base",
     "synthesis": "generation distill models data matching config base",

@@ -14,6 +14,7 @@ from raft_ray.data.files.headers import header_row
 from raft_ray.data.files.readers import Records, SourceOffset, check_distinct_columns, ending
 from raft_ray.errors import DataError, first_line
 from raft_ray.storage.json_files import Unusable
+from raft_ray.storage.spreadsheets import unescaped
 
 MAX_BYTES = 200 * 10**6
 """The size limit of a workbook once it is unpacked. Its texts are all in memory at once."""
@@ -68,7 +69,7 @@ def read_workbook(
 
 @contextmanager
 def _opened(path: Path, where: str) -> Iterator[Any]:
-    from openpyxl import load_workbook
+    from raft_ray.data.files.workbook_reader import open_workbook
 
     try:
         with zipfile.ZipFile(path) as archive:  # No entry is ever unpacked beyond the size that it states.
@@ -78,7 +79,7 @@ def _opened(path: Path, where: str) -> Iterator[Any]:
                 f"unpacks to {size / 1e6:,.0f} MB, and the limit is {MAX_BYTES / 1e6:.0f} MB; save it as CSV"
             )
         warnings.filterwarnings("ignore", module="openpyxl")  # It warns of styles and extensions that it does not know.
-        with closing(load_workbook(path, read_only=True, data_only=True, keep_links=False)) as book:
+        with closing(open_workbook(path)) as book:
             yield book
     except Unusable as error:
         raise DataError(f"{where}: {path.name}: {error}") from error
@@ -151,5 +152,4 @@ def _records(sheet: Any, known: Collection[str], common: Collection[str]) -> Rec
 
 
 def _shown(cell: Any) -> str:
-    # Excel writes a carriage return inside a cell as this escape.
-    return cell_text(cell.value, cell.number_format or "General").replace("_x000D_", "")
+    return unescaped(cell_text(cell.value, cell.number_format or "General")).replace("\r\n", "\n")

@@ -178,3 +178,18 @@ def test_only_a_batch_of_rows_is_in_memory(refined: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(pq.ParquetFile, "iter_batches", lambda *_, **__: batches)
     next(exported_rows(sorted(refined.glob("part-*"))))
     assert len(list(batches)) == 2
+
+
+@pytest.mark.parametrize("form", OUTS)
+def test_earlier_replies_are_marked_as_context_and_are_not_trained_when_read_back(form, tmp_path):
+    chat = [
+        {"role": role, "content": text} for role, text in (("user", "Free?"), ("assistant", "Yes."), ("user", "Sure?"))
+    ]
+    (tmp_path / "refined").mkdir()
+    row = refined_row(0) | {"messages": chat, "prompt": "Sure?"}
+    pq.write_table(refined_table([row]), tmp_path / "refined" / "part-00000.parquet")
+    (tmp_path / "refined" / SUMMARY).write_text("{}")
+    export(tmp_path / "refined", form, out := tmp_path / OUTS[form])
+
+    assert [message["weight"] for message in load(out)[0]["messages"]] == [None, 0, None, 1]
+    assert [each.messages for each in read_rows(str(out), DataConfig(), split="train")[0]] == [chat]

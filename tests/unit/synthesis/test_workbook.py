@@ -1,5 +1,6 @@
 """A run's examples go into a workbook, and the corrected workbook gives the examples of the next run."""
 
+import zipfile
 from dataclasses import replace
 from pathlib import Path
 
@@ -7,8 +8,11 @@ import pytest
 from openpyxl import Workbook, load_workbook
 from scripted_writer import scripted
 
+from actors.settle import pinned_config
 from raft_ray.config import settings
+from raft_ray.config.scope import Scope
 from raft_ray.data import read_table
+from raft_ray.data.run_tables import RunTables
 from raft_ray.data.stored_rows import Reading, write_table
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.review.corrected_texts import corrected_source, with_corrected_rewrites
@@ -105,13 +109,13 @@ def test_an_unchanged_workbook_trains_the_same(first, book, capsys):
     assert "is read" not in capsys.readouterr().err
 
 
-def test_every_message_follows_a_corrected_row_even_if_the_table_is_sorted(book):
+def test_every_message_follows_a_corrected_answer_even_if_the_table_is_sorted(book):
     table = book["table"]
-    table.append([1, "What is the price of the Solo plan?", "It costs $15 per month.", SYSTEM])
+    table.append([1, "How much does the Solo plan cost?", "It costs $15 per month.", SYSTEM])
     table.delete_rows(2)
     second = trained_on(book)
 
-    assert wordings_of(second)["What is the price of the Solo plan?"] == {"solo price", "solo plan fee"}
+    assert wordings_of(second)["How much does the Solo plan cost?"] == {"solo price", "solo plan fee"}
     assert pool_of(second)["solo price"] == "It costs $15 per month."
     assert "$12" not in str(second.written)
 
@@ -214,3 +218,67 @@ def test_a_text_that_a_cell_would_cut_is_refused():
     with pytest.raises(ConfigError, match="32,767"):
         export_examples(RUN, BOOK)
     assert not BOOK.exists()
+
+
+def test_a_changed_question_gets_new_messages_and_loses_the_old_ones(book):
+    book["table"]["B2"] = "Are you hiring gardeners?"
+    second = trained_on(book)
+
+    assert wordings_of(second)["Are you hiring gardeners?"] == {"any jobs for gardeners"}
+    assert "solo" not in str(second.written)
+    assert wordings_of(second)["Can I get a refund?"] == {"i want a refund", "refund policy"}
+
+
+@pytest.fixture
+def corrected_run():
+    """Stores a run that has trained on a corrected rewrite, and exports it."""
+    synthesis = scripted({"Which kiln is gas?": "Bay 2", "Which kiln is new?": "Bay 3"}, write)
+    store_run(replace(synthesis, config=config_of("distill.target=fused")))
+    Corrections(ids={1: "1", 2: "2"}, rewrites={"1": ("Bay 2", "The gas kiln is in bay 2.")}).store(RUN)
+    export_examples(RUN, BOOK)
+    return load_workbook(BOOK)
+
+
+def trained_rewrites(book):
+    book.save(BOOK)
+    rows = read_table(str(BOOK), config_of().data, split="train")
+    return [row.fused for row in with_corrected_rewrites(rows, read_corrections(config_of()))]
+
+
+def test_a_second_export_has_the_corrected_rewrites(corrected_run):
+    assert trained_rewrites(corrected_run) == ["The gas kiln is in bay 2.", None]
+
+
+def test_a_changed_question_loses_its_rewrite(corrected_run):
+    corrected_run["table"]["B2"] = "Which kiln is electric?"
+
+    assert trained_rewrites(corrected_run) == [None, None]
+
+
+@pytest.mark.usefixtures("first")
+@pytest.mark.parametrize(("keys", "refusal"), [([], REFUSAL), (["distill.refusal=No idea."], "No idea.")])
+def test_auto_keeps_the_model_and_the_refusal_of_the_workbooks_run(keys, refusal):
+    config = pinned_config(settings.load("auto", [f"data.train={BOOK}", *keys]), Scope.ALL, None, RunTables())
+
+    assert (config.model.path, config.distill.refusal) == ("random:tiny", refusal)
+    assert not {"model.path", "distill.refusal"} & set(config.run.auto)
+
+
+def test_every_character_comes_back_from_a_workbook():
+    texts = ["The text _x000D_ is _x005F_x0041_.", "Print \x1b[31m first.", "A \ufffe, \uffff and _x0041\x07 here"]
+    store_run(scripted({f"What of {text}?": text for text in texts}, write))
+    export_examples(RUN, BOOK)
+
+    assert [row.answer for row in read_table(str(BOOK), config_of().data, split="train")] == texts
+
+
+def test_the_escapes_of_shared_texts_are_read_as_excel_means_them():
+    book = Workbook()
+    for cells in (["question", "answer"], ["Why?", "TEXT"]):
+        book.active.append(cells)
+    book.save("plain.xlsx")
+    with zipfile.ZipFile("plain.xlsx") as plain, zipfile.ZipFile(BOOK, "w") as saved:
+        for name in plain.namelist():
+            saved.writestr(name, plain.read(name).replace(b"TEXT", b"See_x000D_\n_x005F_x000D_ and _x001B_."))
+
+    assert [row.answer for row in read_table(str(BOOK), config_of().data, split="train")] == ["See\n_x000D_ and \x1b."]
