@@ -11,6 +11,7 @@ was trained on. An evaluation reads them in memory. The stored key `data.reader`
 | 1 | also tools, reasoning, earlier turns and Windows-1252 |
 """
 
+import glob
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -29,7 +30,7 @@ from raft_ray.data.tables.record import row_fields
 from raft_ray.data.tally import Tally
 from raft_ray.errors import DataError
 from raft_ray.models.thinking import begins_with_thinking
-from raft_ray.storage.files import is_written_table
+from raft_ray.storage.files import home, is_written_table
 from raft_ray.storage.json_files import Unusable, read_lines
 
 
@@ -77,9 +78,14 @@ class OldReader:
         # The rows about documents lay beside the run folder, which has a copy of them.
         sources = [source] if isinstance(source, str) else source
         sources = [str(self.folder / Path(each).name) if self._has_copy(Path(each)) else each for each in sources]
+        if missing := [each for each in sources if _is_missing_file(each)]:
+            raise DataError(
+                f"data.{split}={missing[0]}: is missing, and the run in {self.folder} began with a release that kept "
+                "no copy of its rows; put the file back, or go to the folder where the run was started"
+            )
         encoding = config.encoding or self._encoding()
         if self.version >= 3:
-            yield from standard_records(sources, replace(config, encoding=encoding), split, [])
+            yield from standard_records(sources, replace(config, encoding=encoding), split, [], guesses=True)
             return
         for name, found in (part for each in sources for part in source_parts(each, config, split)):
             if has_known_ending(path := Path(name)) and path.is_file():  # Without a search for its header or its rows.
@@ -128,6 +134,11 @@ class OldReader:
                 index += 1
                 if split == "train" and index == config.limit:
                     return
+
+
+def _is_missing_file(source: str) -> bool:
+    path = home(source)
+    return has_known_ending(path) and "://" not in source and not (path.exists() or glob.has_magic(source))
 
 
 def old_reader(folder: Path) -> OldReader | None:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.config import ColumnsConfig, DataConfig
+from raft_ray.config.references import shown
 from raft_ray.data.files.readers import Records, SourceOffset
 from raft_ray.data.files.sources import DOMAIN, Source, Split, records
 from raft_ray.data.tables.answer_leaks import context_repeats_answer
@@ -22,10 +23,17 @@ from raft_ray.data.tables.answer_values import with_text_answer, with_text_quest
 from raft_ray.data.tables.arrow_records import ArrowRecord
 from raft_ray.data.tables.chat_formats import with_standard_chat
 from raft_ray.data.tables.column_names import COMMON_NAMES, plain_name
-from raft_ray.data.tables.column_roles import has_usual_roles, infer_roles, usable_columns, with_lettered_choices
+from raft_ray.data.tables.column_roles import (
+    has_usual_roles,
+    infer_roles,
+    role_doubt,
+    usable_columns,
+    with_lettered_choices,
+)
 from raft_ray.data.tables.null_padding import without_padding
 from raft_ray.data.tables.record import field_for, with_usual_names
 from raft_ray.data.tally import Tally
+from raft_ray.errors import DataError
 from raft_ray.storage.files import is_written_table
 from raft_ray.storage.json_files import Unusable
 
@@ -48,15 +56,22 @@ class StandardRecord:
 
 
 def standard_records(
-    source: Source, config: DataConfig, split: Split, notices: list[str], *, whole_lists: bool = False
+    source: Source,
+    config: DataConfig,
+    split: Split,
+    notices: list[str],
+    *,
+    whole_lists: bool = False,
+    guesses: bool = False,
 ) -> Iterator[StandardRecord]:
     """Yields the records of a source in the standard form, and adds a line to `notices` for each inferred layout.
 
     Args:
         whole_lists: a list in the field `answer` is one answer, and not a choice of accepted ones.
+        guesses: take the likeliest columns where they are in doubt, as the release that began a stored run did.
 
     Raises:
-        DataError: if the source is missing, of an unknown kind or broken.
+        DataError: if the source is missing, of an unknown kind or broken, or if its columns are in doubt.
     """
     told: list[ColumnsConfig] = []
     for file, found in groupby(records(source, config, split), key=lambda each: each[0].file):
@@ -68,6 +83,8 @@ def standard_records(
         # Rows that were written about documents have the usual names, whatever the user's tables have.
         is_written = is_written_table(Path(name))
         layout = _FileLayout(found, ColumnsConfig() if is_written else config.columns, whole_lists)
+        if layout.doubt and not guesses:
+            raise DataError(f"data.{split}={shown(name)}: {layout.doubt}")
         for place, record in layout.records:
             standard = layout.convert(place, record)
             standard.is_built_in = is_written
@@ -91,6 +108,7 @@ class _FileLayout:
         is_usual = not sample or any(has_usual_roles(record, given) for record in sample)
         self.columns = given if is_usual else infer_roles(sample, given)
         self.is_inferred = self.columns != given
+        self.doubt = role_doubt(sample, given, self.columns) if self.is_inferred else None
         self._unread = usable_columns(sample, self.columns) if self.is_inferred else []
         self._lacks_header = self.is_inferred and top[0][0].line > 1 and _header_is_row(sample, self.columns)
         if self._lacks_header:

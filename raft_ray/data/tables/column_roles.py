@@ -26,6 +26,10 @@ _RESERVED = USUAL_FIELDS | _OTHER_ANSWERS | {"rejected", "rewrite", "accepted", 
 _ABOUT_DOCUMENT = re.compile(r"title|heading|source|author|file ?(name|path)?|path|page|lang(uage)?|license|.*count")
 """Matches the columns that describe a plain document, and are not its label."""
 _LETTERED_CHOICE = re.compile(r"(answer|ans|opt?|alternative)? ?([a-j])")
+_OTHER_ANSWER = re.compile(r"(?!.*\b(incorrect|wrong|false|rejected)\b)(.* )?(answer|response|reply|output)s?( text)?")
+"""Matches the columns that could be the answer, beside one that has been chosen."""
+_DISTINCT_TITLES = 0.9
+_MIN_ARTICLE_CHARACTERS = 100
 _MIN_PATTERN_ROWS = 4
 """Fewer rows than this do not show that a column counts the rows or repeats its values."""
 
@@ -53,7 +57,7 @@ def with_lettered_choices(record: dict[str, Any], columns: ColumnsConfig) -> Col
 
 
 def infer_roles(sample: Sequence[dict[str, Any]], columns: ColumnsConfig) -> ColumnsConfig:
-    """Returns `columns` with the question and the answer named, or unchanged if the first rows leave them in doubt."""
+    """Returns `columns` with the likeliest question and answer named, or unchanged if the first rows suggest none."""
     header = dict.fromkeys(name for record in sample for name in record)
     usual_prompt = _role(header, columns, "prompt")
     usual_answer = _role(header, columns, "answer")
@@ -83,6 +87,23 @@ def infer_roles(sample: Sequence[dict[str, Any]], columns: ColumnsConfig) -> Col
         answer=columns.answer if usual_answer else answer,
         input=columns.input or (text if _is_input(sample, text, prompt, answer) else None),
     )
+
+
+def role_doubt(sample: Sequence[dict[str, Any]], given: ColumnsConfig, inferred: ColumnsConfig) -> str | None:
+    """Returns a question to the user if the first rows could as well be read otherwise than `infer_roles` has done."""
+    prompt, answer = inferred.prompt, inferred.answer
+    if not answer or answer == given.answer:
+        return None
+    for name in usable_columns(sample, inferred):
+        is_other = any(record.get(name) != record.get(answer) for record in sample)
+        if is_other and _OTHER_ANSWER.fullmatch(plain_name(name)):
+            return f"'{answer}' or '{name}' could be the answer; choose one, as in data.columns.answer={name}"
+    if prompt and prompt != given.prompt and _is_title(sample, answer, prompt):
+        return (
+            f"'{answer}' may be the title of '{prompt}'; to teach the texts, set data.columns.prompt={answer} "
+            f"data.columns.answer={prompt}, and to teach writing titles, set these two the other way round"
+        )
+    return None
 
 
 def usable_columns(sample: Sequence[dict[str, Any]], columns: ColumnsConfig) -> list[str]:
@@ -120,6 +141,16 @@ def _is_input(sample: Sequence[dict[str, Any]], text: str | None, prompt: str, a
     if text is None or text in (prompt, answer) or first.keys() & {"input", "context"}:
         return False
     return str(first.get(prompt)) not in str(first.get(text)) and first.get(text) != first.get(answer)
+
+
+def _is_title(sample: Sequence[dict[str, Any]], name: str, text: str) -> bool:
+    """Returns whether the column `name` has a few words of its own for each article in `text`. Labels would repeat."""
+    if plain_name(text) not in TEXT_NAMES or plain_name(name) in ANSWER_NAMES:
+        return False
+    short, long = (sum(len(str(record.get(each))) for record in sample) / len(sample) for each in (name, text))
+    is_worded = all(any(map(str.isalpha, str(record.get(name)))) for record in sample)
+    is_distinct = _count_distinct(sample, name) > _DISTINCT_TITLES * len(sample)
+    return is_worded and is_distinct and long >= max(_MIN_ARTICLE_CHARACTERS, 3 * short)
 
 
 def _count_distinct(sample: Sequence[dict[str, Any]], name: str) -> int:

@@ -15,15 +15,15 @@ from actors import migration
 from actors.distill.checkpoint import weights_only
 from actors.distill.storage import Storage
 from actors.evaluate.results import measured_before
-from actors.migration.old_readers import old_reader
+from actors.migration.old_readers import OldReader, old_reader
 from actors.settle import final_config, settle
 from raft_ray.api.evaluated_models import ready_evaluation
 from raft_ray.cli import app
 from raft_ray.cli.app import ready
 from raft_ray.compat.formats import FORMAT, write_format
-from raft_ray.config import settings
+from raft_ray.config import DataConfig, settings
 from raft_ray.config.scope import Scope
-from raft_ray.errors import ResumeError
+from raft_ray.errors import DataError, ResumeError
 from raft_ray.generation.cache import CACHE_FILE, CompletionStore
 from raft_ray.generation.requests import Completion
 from raft_ray.runs.trained import Trained
@@ -181,3 +181,10 @@ def test_an_unsealed_checkpoint_reads_no_attribute_but_the_zero_stage(workspace)
     torch.save(ReadsAttribute("text", "upper"), "state.pt")
     with weights_only(), pytest.raises(pickle.UnpicklingError, match="may not call getattr"):
         torch.load("state.pt")
+
+
+def test_an_old_run_says_why_it_needs_its_missing_table(tmp_path):
+    reader = OldReader(tmp_path, 2, refuses_thinking=False)
+
+    with pytest.raises(DataError, match=rf"^data\.train=gone\.csv: .*{tmp_path}"):
+        reader("gone.csv", DataConfig(), split="train")

@@ -306,3 +306,32 @@ def test_a_stored_run_resumes_with_the_rows_that_it_began_with(tmp_path):
     assert pairs(table)[:-2] == [("Grains?", "rye"), ("Which?", "salt"), ("Who bakes?\n\nInes", "Ines")]
     assert arguments_of(table) == [{"loaf": "rye", "oven": None}, {"loaf": None, "oven": "left"}]
     assert len(read_table(f"{tmp_path}/rows*", DataConfig(on_bad_row=OnBadRow.skip), split="train")) == 8
+
+
+ARTICLE = "Guests may leave their bags at the desk until the evening, and the porter brings them to the station. "
+
+
+@pytest.mark.parametrize(
+    ("record", "keys"),
+    [
+        ({"QUESTION": "Is {n} late?", "LABELS": "AIM", "LONG_ANSWER": "It is {n}."}, {"answer": "LONG_ANSWER"}),
+        ({"Frage": "Wann {n}?", "Antwort": "Um {n}.", "final reply": "Nach {n}."}, {"answer": "final reply"}),
+        ({"topic": "Bags {n}", "content": ARTICLE + "{n}"}, {"prompt": "topic", "answer": "content"}),
+        ({"article": ARTICLE + "{n}", "headline": "Bags {n}"}, {"prompt": "headline", "answer": "article"}),
+    ],
+)
+def test_columns_that_could_be_read_in_two_ways_are_asked_for(tmp_path, record, keys):
+    rows = [{name: text.format(n=f"no. {n}") for name, text in record.items()} for n in range(5)]
+    (file := tmp_path / "rows.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+    with pytest.raises(DataError, match=rf"data\.columns\.answer={keys['answer']}"):
+        read_table(str(file), DataConfig(), split="train")
+    named = read_table(str(file), DataConfig(columns=ColumnsConfig(**keys)), split="train")
+    assert [row.answer for row in named] == [row[keys["answer"]] for row in rows]
+
+
+def test_long_texts_with_repeated_labels_are_in_no_doubt(tmp_path):
+    rows = [{"content": f"{ARTICLE}{n}", "desk": ("Porter", "Front")[n % 2]} for n in range(6)]
+    (file := tmp_path / "rows.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+    assert {row.answer for row in read_table(str(file), DataConfig(), split="train")} == {"Porter", "Front"}
