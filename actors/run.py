@@ -209,8 +209,9 @@ def _report(config: Config, run_dir: Path) -> Path:
     if content.evaluation:
         _show({"main": content.main, "methods": content.evaluation})
         tell(advise(content))
-    print_lines(next_commands(config, run_dir))
-    _conclude(run_verdict(content))
+    found = run_verdict(content)
+    print_lines(next_commands(config, run_dir, found))
+    _conclude(found)
     return report
 
 

@@ -452,7 +452,25 @@ def measures_in(output: Shown, blocks: Iterable[Mapping[str, Any]] = ()) -> list
     for measure in all_measures():
         if output in measure.shown:
             found.extend(measure.variants(blocks).values() if VARIANT in measure.path else [measure])
+    if any(map(has_written_questions, blocks)):
+        return [_on_written_messages(measure) if measure.name == "accuracy" else measure for measure in found]
     return found
+
+
+def has_written_questions(block: Mapping[str, Any]) -> bool:
+    """Returns whether a model wrote the test questions behind a model's scores in `eval.json`."""
+    return (block.get("questions") or {}).get("source") == "reworded"
+
+
+def _on_written_messages(accuracy: Measure) -> Measure:
+    """Renames the accuracy, which on model-written messages is about 20 points above that on people's questions."""
+    return replace(
+        accuracy,
+        label="accuracy on model-written messages",
+        long_label="Accuracy on model-written messages",
+        heading=("Domain", "model-written"),
+        sample="{n:,} model-written messages ({metric})",
+    )
 
 
 def find_measure(key: str) -> Measure | None:

@@ -18,6 +18,8 @@ FITTED_LOSS = 0.15
 """The cross-entropy, in nats per token, below which the training rows count as learned."""
 STILL_FALLING = 0.9
 """A loss is still falling if its mean over the last fifth of the steps is below this share of the fifth before."""
+TREND_STEPS = 20
+"""Each step has other rows, so fewer losses than this are mostly noise."""
 MANY_CUT = 0.2
 LOW_MASS = 0.8
 
@@ -97,8 +99,12 @@ def _fit(run: Run) -> str | None:
             f"The training rows are learned (cross-entropy {loss}), but little of that reaches the test questions; "
             "check that the rows contain what the test asks for, and add rows that ask for it in other words."
         )
+    key = "learner.max_steps" if run.setting("learner.max_steps") == len(losses) else "learner.epochs"
+    if len(losses) < TREND_STEPS:
+        return (
+            f"The cross-entropy is {loss} after {len(losses)} steps, too few to show a trend; try {_doubled(run, key)}."
+        )
     if last < STILL_FALLING * before:
-        key = "learner.max_steps" if run.setting("learner.max_steps") == len(losses) else "learner.epochs"
         return (
             f"The cross-entropy was still falling at the end ({format_number(before, 2)} to {loss}); try "
             f"{_doubled(run, key)}."

@@ -1,8 +1,8 @@
 """The verdict on a run or a comparison: a headline, and a line for each measure. A run is a comparison with one seed.
 
-Three rules make it red: the model failed, it got worse on the domain, or it clearly lost facts or a general score. A
-difference counts only where a paired test finds it. A gain must hold across seeds, while a loss counts as soon as the
-trained models show it. Facts kept are tested against their aim, since the base keeps all of them by definition.
+It is red if the model failed, did not learn its table, got worse on the domain, or clearly lost facts or a general
+score. A difference counts only where a paired test finds it. A gain must hold across seeds, while a loss counts as
+soon as the trained models show it. Facts kept are tested against their aim, since the base keeps all by definition.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -10,9 +10,17 @@ from dataclasses import dataclass
 from functools import partial
 
 from raft_ray.evaluate.comparison import BASE, REFERENCE, against_aim, summarise_methods
-from raft_ray.evaluate.measures import TEXT_MEASURES, Measure, Shown, find_measure, is_domain_score, measures_in
+from raft_ray.evaluate.measures import (
+    TEXT_MEASURES,
+    Measure,
+    Shown,
+    find_measure,
+    has_written_questions,
+    is_domain_score,
+    measures_in,
+)
 from raft_ray.evaluate.points import ONLY
-from raft_ray.maths.stats import describe_retention, mcnemar
+from raft_ray.maths.stats import describe_retention, mcnemar, wilson
 from raft_ray.report.inputs import Record, Run, at
 from raft_ray.report.learned import describe_questions
 from raft_ray.report.unanswered import against_search, declines_often, invents_mostly, share_at
@@ -36,6 +44,8 @@ LITTLE_KEPT = 0.8
 """A share of facts meets its aim convincingly only if its interval lies above this."""
 COLLAPSE = 0.5
 """The fall below the base's domain score that fails a run even if there are too few questions for significance."""
+RECALL_AIM, LOW_RECALL = 0.9, 0.7
+"""A table is not learned if the accuracy on its rows is below `LOW_RECALL`, and clearly below `RECALL_AIM`."""
 FACTS_UNMEASURED = "Facts kept were not measured (eval.facts_rows); a model can lose many facts at little drift."
 FACTS_UNCOUNTED = "No question could be counted for facts kept; a model can lose many facts at little drift."
 
@@ -239,7 +249,17 @@ def verdict(main: str, methods: dict[str, Record]) -> Verdict:
     if main != BASE and own.get("weights_of") == 0:
         failure = f"{name} made the model worse on the validation questions, so the run kept the original weights."
         return Verdict(failure, claims, "bad")
-    opening = " ".join([headline(comparison), *(_answering_faults(own) if main != BASE else [])])
+    if main != BASE and has_written_questions(own) and own.get("recall"):
+        lost = _losses(comparison["methods"][main]["scores"])
+        said = [_as_written(name, own, others), *_beside_search(own), *([f"It lost {lost}."] if lost else [])]
+    else:
+        said = [headline(comparison), *(_behind_search(own) if main != BASE else [])]
+    if main != BASE and invents_mostly(own):
+        said.append("It invents an answer to most questions that no row answers.")
+    opening = " ".join(said)
+    if main != BASE and _has_not_learned_rows(own):
+        failure = f"It has not learned its table: {share_at(own, 'recall.accuracy')} of the rows as written are right."
+        return Verdict(f"{opening} {failure}", claims, "bad")
     if _cites_more(own, others.get(BASE)):
         return Verdict(f"{opening} It has learned to speak of a context that its user cannot see.", claims, "bad")
     return Verdict(opening, claims, headline_tone(comparison))
@@ -259,14 +279,35 @@ def _cites_more(own: Record, base: Record | None) -> bool:
     return None not in (count, before) and count > before and mcnemar(int(count), int(before)) < SIGNIFICANT
 
 
-def _answering_faults(own: Record) -> list[str]:
-    """Returns the headline's sentences on a model that is clearly worse than search, or invents most answers."""
-    said = []
-    if (test := against_search(own)) and sign(test) < 0:
-        said.append("Search for the nearest row answers more questions correctly.")
-    if invents_mostly(own):
-        said.append("It invents an answer to most questions that no row answers.")
-    return said
+def _has_not_learned_rows(own: Record) -> bool:
+    """Returns whether a model gets far too few rows of a table that it was to memorise right as they are written."""
+    recall = own.get("recall")
+    if not recall or recall["accuracy"] >= LOW_RECALL:
+        return False
+    return bool(wilson(recall["accuracy"], recall["n"])[1] < RECALL_AIM)
+
+
+def _as_written(name: str, own: Record, others: dict[str, Record]) -> str:
+    """Returns the headline of a run without real questions. Model-written ones are much easier than people's."""
+    beside = _listed(
+        {key: others[key] for key in (BASE, REFERENCE) if key in others}, "recall.accuracy", format_percent
+    )
+    return f"{name} answers {share_at(own, 'recall.accuracy')} of the table's rows as they are written{beside}."
+
+
+def _beside_search(own: Record) -> list[str]:
+    """Returns the headline's sentence on the difference from search on model-written messages, if that was measured."""
+    if not (test := against_search(own)):
+        return []
+    gap = round(100 * test["difference"]["mean"])
+    standing = f"{abs(gap)} point{'s' * (abs(gap) != 1)} {'above' if gap > 0 else 'below'}" if gap else "level with"
+    return [f"On model-written messages it is {standing} search for the nearest row ({chance(test)})."]
+
+
+def _behind_search(own: Record) -> list[str]:
+    """Returns the headline's sentence on a model that is clearly worse than search."""
+    is_worse = (test := against_search(own)) and sign(test) < 0
+    return ["Search for the nearest row answers more questions correctly."] if is_worse else []
 
 
 def _claims(measure: Measure, comparison: Record, own: Record, others: dict[str, Record]) -> list[Claim]:
@@ -299,7 +340,7 @@ def _claims(measure: Measure, comparison: Record, own: Record, others: dict[str,
     if measure.name == "drift":
         return [_drift(value, comparison, trained)]
     if measure.name == "words":
-        return [] if main == BASE else [_length(value, measure.value(others.get(BASE)), trained)]
+        return [] if main == BASE else [_length(value, measure.value(others.get(BASE)), trained, _is_cut(own, others))]
     form = _notation(measure, own)
     return [Claim(f"{measure.title} {form(value)}{_listed(others, measure.path, form)}.")]
 
@@ -380,12 +421,11 @@ def _drift(drift: float, comparison: Record, trained: dict[str, Record]) -> Clai
 def _domain(measure: Measure, own: Record, others: dict[str, Record], rival: str, score: Record) -> Claim:
     gained = score["on_base"]
     learned = score["against"]
-    title = "Domain accuracy" if measure.name == "accuracy" else measure.title
+    title = "Domain accuracy" if measure.name == "accuracy" and not has_written_questions(own) else measure.title
     asked = f"{format_number(measure.part(own).get('n'), 6)} questions"
-    wording = " in new wordings" if at(own, "questions.source") == "reworded" else ""
     form = _notation(measure, own)
     amount = f"{form(measure.value(own) or 0)} {'questions' if is_counted(measure, own) else f'on {asked}'}"
-    text = f"{title} {amount}{wording}{_listed(others, measure.path, form)}."
+    text = f"{title} {amount}{_listed(others, measure.path, form)}."
     worse, test = gained is not None and sign(gained) < 0, learned or gained
     tone = sign(test) if test else 0
     if gained and sign(gained) <= 0:
@@ -399,7 +439,14 @@ def _domain(measure: Measure, own: Record, others: dict[str, Record], rival: str
     return Claim(text, "bad" if worse else _tone(tone))
 
 
-def _length(words: float, base: float | None, trained: dict[str, Record]) -> Claim:
+def _is_cut(own: Record, others: dict[str, Record]) -> bool:
+    """Returns whether the token limit ended most general answers of both a model and the base."""
+    return all((at(block, "truncated.general") or 0) > 1 / 2 for block in (own, others.get(BASE)))
+
+
+def _length(words: float, base: float | None, trained: dict[str, Record], is_cut: bool) -> Claim:
+    if is_cut:
+        return Claim("The token limit cut off most answers to general questions, so their lengths cannot be compared.")
     if not base:
         listed = _listed(trained, "length.words_mean", format_number)
         return Claim(f"Answers to general questions have {format_number(words)} words on average{listed}.")

@@ -73,9 +73,10 @@ def test_ask_gives_the_evaluations_answers(notebook):
     assert api.ask(notebook.second, base, max_new_tokens=limit, base=True) == list(base.values())
 
 
-def test_the_printed_command_serves_the_evaluations_answers(notebook, tmp_path):
-    command = shlex.split(notebook.printed.partition("Serve it:")[2].splitlines()[0])
-    command[0] = str(Path(sys.executable).with_name(command[0]))
+def test_the_server_gives_the_evaluations_answers(notebook, tmp_path):
+    # The random model learns no row, so its run prints only the command to chat, whose arguments are the same.
+    program, _, *arguments = shlex.split(notebook.printed.partition("Talk to it:")[2].splitlines()[0])
+    command = [str(Path(sys.executable).with_name(program)), "serve", *arguments]
     assert (notebook.first.run_dir / "system.txt").read_text() == "Be brief."
     expected = evaluated_answers(notebook.first, "raft")
     assert len(set(expected.values())) > 1

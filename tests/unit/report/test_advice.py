@@ -13,8 +13,8 @@ from raft_ray.report.inputs import Run
 CONFIG = {"learner": {"epochs": 3, "lr": 1e-4}, "distill": {"top_k": 64}, "eval": {"domain_max_new_tokens": 32}}
 
 
-def advice(losses=(3, 2, 1), accuracy=0.3, sft=0.3, mass=0.99, cut=0.0, followed=1.0):
-    metrics = {"raft": [{"sft_loss": loss, "student_mass": mass} for loss in losses]}
+def advice(losses=(5, 4, 3, 2, 1), accuracy=0.3, sft=0.3, mass=0.99, cut=0.0, followed=1.0, repeats=5):
+    metrics = {"raft": [{"sft_loss": loss, "student_mass": mass} for loss in losses for _ in range(repeats)]}
     scores = {"base": 0.2, "sft": sft, "raft": accuracy}
     blocks = {name: {"domain": {"accuracy": score}, "truncated": {"domain": cut}} for name, score in scores.items()}
     trial = ReferenceTrial(0, {0: followed}, 24)
@@ -24,9 +24,9 @@ def advice(losses=(3, 2, 1), accuracy=0.3, sft=0.3, mass=0.99, cut=0.0, followed
 @pytest.mark.parametrize(
     ("symptom", "setting"),
     [
-        ({"losses": (3, 2, 2)}, "learner.lr=0.0002"),
-        ({"losses": (3, 4, 5)}, "a lower learner.lr"),
-        ({"losses": (3, 1, 0.01)}, "in other words"),
+        ({"losses": (4, 3, 2, 2, 2)}, "learner.lr=0.0002"),
+        ({"losses": (3, 4, 4, 5, 5)}, "a lower learner.lr"),
+        ({"losses": (3, 2, 1, 0.5, 0.01)}, "in other words"),
         ({"mass": 0.5}, "distill.top_k=128"),
         ({"cut": 0.5}, "eval.domain_max_new_tokens=64"),
         ({"followed": 0.2}, "teacher.reference=auto"),
@@ -50,3 +50,11 @@ def test_the_page_shows_the_teachers_rate_and_the_advice(run):
 
     assert "25% of 24 rows in the template" in page
     assert "try teacher.reference=auto" in page
+
+
+@pytest.mark.parametrize("losses", [(2.1, 2.6, 1.9, 2.0, 2.4), (2.4, 2.0, 2.5, 2.3, 2.3)])
+def test_five_losses_show_no_trend(losses):
+    said = advice(losses, repeats=1)
+
+    assert "learner.epochs=6" in said
+    assert "learner.lr" not in said

@@ -5,8 +5,10 @@ from typing import Any
 
 import pytest
 
+from raft_ray.config import Config
 from raft_ray.report import timing
 from raft_ray.report.inputs import Run
+from raft_ray.report.next_commands import next_commands
 from raft_ray.report.verdict import verdict
 
 
@@ -94,3 +96,35 @@ def test_a_model_that_got_worse_on_the_domain_is_red(questions, before, after, t
 
     assert found.tone == tone
     assert ("got worse" in found.headline) == (tone == "bad")
+
+
+def on_faq(recalled, right=0.85, n=30):
+    """A model's scores on a table without real questions."""
+    recall = {"accuracy": recalled, "n": n, "correct": [i < recalled * n for i in range(n)], "missed": []}
+    written = {"recall": recall, "search": measured(0.9, 0)["domain"], "questions": {"source": "reworded", "n": 200}}
+    return measured(right, 0.01) | written
+
+
+def test_without_real_questions_the_headline_has_the_rows_as_written_and_the_difference_from_search():
+    found = verdict("raft", {"base": on_faq(0, right=0.02), "raft": on_faq(1.0)})
+
+    assert all(figure in found.headline for figure in ("100%", "5 points below search"))
+    assert "85%" not in found.headline
+    assert found.claims[0].text.startswith("Accuracy on model-written messages 85%")
+    assert found.tone == "even"
+
+
+@pytest.mark.parametrize(("recalled", "n", "tone"), [(0.44, 30, "bad"), (0.8, 30, "even"), (0.5, 2, "even")])
+def test_a_table_that_is_far_from_learned_is_red_and_gets_no_command_to_serve_it(recalled, n, tone):
+    found = verdict("raft", {"base": on_faq(0, right=0.02, n=n), "raft": on_faq(recalled, n=n)})
+
+    assert found.tone == tone
+    assert ("raft-ray serve" in "".join(next_commands(Config(), Path("run"), found))) == (tone == "even")
+
+
+def test_lengths_that_were_all_cut_off_get_no_green_mark():
+    def tones(cut):
+        methods = {name: measured(0.2, 0.1) | {"truncated": {"general": cut}} for name in ("base", "raft")}
+        return [claim.tone for claim in verdict("raft", methods).claims if "general questions" in claim.text]
+
+    assert (tones(0.0), tones(1.0)) == (["good"], ["even"])
