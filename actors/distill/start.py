@@ -24,7 +24,7 @@ from actors.distill.rollout import RolloutActor
 from actors.distill.storage import read_key
 from actors.distill.teacher_actor import TeacherActor
 from actors.runtime import attach
-from actors.runtime.cluster import actor_options, is_local, is_up, on_node, role_options
+from actors.runtime.cluster import actor_options, is_local, is_up, named, on_node, role_options
 from actors.runtime.process_group import ProcessGroupConfig
 from actors.runtime.ray_internals import (
     PlacementGroupCleanerCallback,
@@ -71,7 +71,7 @@ def start_pipeline(
     )
 
     def make(role: str, table: list[ray.ObjectRef], name: str) -> Any:
-        options, rows = role_options(plan, role), TableRefs(*table).rows
+        options, rows = role_options(plan, role) | named(name), TableRefs(*table).rows
         if role == "teacher":
             teachers: Any = ray.remote(TeacherActor).options(**options)
             return teachers.remote(plan, teacher, rows, name, str(run_dir))

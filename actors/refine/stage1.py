@@ -69,6 +69,7 @@ from raft_ray.refine.schema import (
 from raft_ray.refine.solver import Solver, is_solvable
 from raft_ray.runs.records import steps_done
 from raft_ray.runs.stage_inputs import refine_inputs
+from raft_ray.storage.files import check_disk_not_full
 from raft_ray.storage.hashing import joint_hash, text_hash
 from raft_ray.system.announce import announce
 
@@ -291,6 +292,7 @@ def quiet_data(logs: str, *, start_timeout: float) -> Iterator[DataContext]:
             warnings.filterwarnings("ignore", "`ray_remote_args` is deprecated", DeprecationWarning)
             yield context
     except (UserCodeException, ray.exceptions.RayError, TimeoutError) as error:
+        check_disk_not_full(Path(logs).parent)  # A worker that cannot write its log dies with any error.
         reason = as_raft_error(error) or last_line(error)
         raise written(str(error)) or RaftError(f"stage 1 failed: {reason}; see {logs}") from error
     finally:

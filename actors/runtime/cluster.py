@@ -8,6 +8,7 @@ It authenticates by token, as the clusters of `cluster/` do: whoever reaches Ray
 import logging
 import math
 import os
+import secrets
 import shutil
 import signal
 import socket
@@ -39,6 +40,7 @@ from raft_ray.storage.user_cache import REUSE_VARIABLE
 from raft_ray.system import announce
 from raft_ray.system.interrupts import interrupts
 from raft_ray.system.machine import GIB, cores, gpu_users, memory
+from raft_ray.system.namesakes import check_worker_imports
 from raft_ray.system.timeline import close_timeline, note, open_timeline, timed
 
 _TMP = "RAFT_RAY_TMP"
@@ -68,6 +70,7 @@ def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL, store_byt
         ConfigError: if the cluster lacks CPUs or GPUs for the roles, or no node fits one of the processes. The message
             names the keys and amounts.
     """
+    check_worker_imports()
     ours = not ray.is_initialized()
     fork_server.start_for(config, *others)
     try:
@@ -478,6 +481,11 @@ def own_tmp(run_dir: Path) -> Iterator[None]:
 
 def _remove_tmp(name: str) -> None:
     shutil.rmtree(Path(tempfile.gettempdir()) / name, ignore_errors=True)
+
+
+def named(name: str) -> dict[str, Any]:
+    """Returns Ray options that give an actor `name` in the dashboard, with a suffix, since Ray refuses one twice."""
+    return {"name": f"{name} #{secrets.token_hex(4)}"}
 
 
 def on_node(node: str | None = None) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from typing import Any
 
 import ray
 
-from actors.runtime.cluster import here
+from actors.runtime.cluster import here, named
 from actors.runtime.remote import Limits, get, paced
 from raft_ray.system.interrupts import interrupts
 
@@ -67,7 +67,7 @@ def process(
         RaftError: if it cannot be scheduled in time. The message names the resources that it needs.
     """
     remote: Any = ray.remote(kind)
-    actor = remote.options(**options).remote(*arguments)
+    actor = remote.options(**options | named(name)).remote(*arguments)
     wants = f"{options['num_cpus']:g} CPUs and {options['num_gpus']:g} GPUs"
     who = f"{name} (not placed yet: it waits for {wants} on one node)"
     started = Process(actor, who, timeout)

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from errno import EACCES, EDQUOT, EFBIG, EIO, ENAMETOOLONG, ENOSPC, EPERM, EROFS, ESTALE
 
 from raft_ray.errors import RaftError
+from raft_ray.system.namesakes import check_driver_imports
 
 _FILE_SYSTEM_ERRNOS = {EACCES, EDQUOT, EFBIG, EIO, ENAMETOOLONG, ENOSPC, EPERM, EROFS, ESTALE}
 """File system errors that are not bugs: disk full, read-only, no permission, name too long, NFS unavailable."""
@@ -25,6 +26,7 @@ def user_error(error: BaseException) -> RaftError | None:
 @contextmanager
 def raising_user_errors() -> Iterator[None]:
     """Context manager that re-raises known Ray and file system failures as `RaftError`. See `user_error`."""
+    check_driver_imports()
     try:
         yield
     except Exception as error:

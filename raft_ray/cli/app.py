@@ -18,6 +18,7 @@ from raft_ray.errors import ConfigError
 from raft_ray.storage.files import exists
 from raft_ray.system.interrupts import interrupts
 from raft_ray.system.machine import SPIN_COUNT
+from raft_ray.system.namesakes import check_driver_imports
 from raft_ray.system.printable import one_line, printable
 
 WORK, BEFORE, DURING = "Commands that do the work", "Before a run", "While a run goes on"
@@ -58,6 +59,7 @@ class _Commands(TyperGroup):
 
         with interrupts.heeded(line):
             try:
+                check_driver_imports()
                 result = super().invoke(ctx)
                 if interrupts.received is not None:  # A signal arrived, but its exception was swallowed.
                     raise KeyboardInterrupt

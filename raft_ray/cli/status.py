@@ -7,6 +7,7 @@ import typer
 from rich.console import Console
 
 from raft_ray.cli.app import DURING, Address, RunFolder, command
+from raft_ray.errors import RaftError
 
 
 @command("status", DURING)
@@ -24,7 +25,7 @@ def status(
       raft-ray status runs/demo
       watch raft-ray status runs/demo
     """
-    from actors.runtime.attach import ask, trains
+    from actors.runtime.attach import ask, find, trains
     from raft_ray.cli.run_state import RunState, describe_state, run_state
     from raft_ray.runs.records import steps_done
     from raft_ray.system.printable import printable
@@ -35,7 +36,17 @@ def status(
         steps = steps_done(run)
         print(json.dumps({"state": state, "step": steps}) if as_json else printable(describe_state(run, state, steps)))
         return
-    found = {"state": RunState.running} | ask(run, "status", address=address)
+    try:
+        found = {"state": RunState.running} | ask(run, "status", address=address)
+    except RaftError:
+        if state is RunState.running:  # The run's files tell that much without its cluster.
+            steps = steps_done(find(run).parent)
+            print(
+                json.dumps({"state": state, "step": steps})
+                if as_json
+                else f"training; its files record {steps:,} steps"
+            )
+        raise
     if as_json:
         print(json.dumps(found))
         return

@@ -2,6 +2,7 @@
 
 import importlib.util
 import os
+import shutil
 import stat
 import tempfile
 from collections.abc import Iterator
@@ -151,3 +152,9 @@ def writing(path: Path | str) -> Iterator[None]:
             f"{path}: cannot be written ({reason}); free space there or make it writable, then run this again "
             "(a run with --resume)"
         ) from error
+
+
+def check_disk_not_full(folder: Path) -> None:
+    """Raises `RaftError` if the disk of `folder` has less than a MiB left, which explains any other failure."""
+    if folder.exists() and shutil.disk_usage(folder).free < 2**20:
+        raise RaftError(f"{folder}: its disk is full; free some space there, and go on with --resume")

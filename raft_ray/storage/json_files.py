@@ -82,13 +82,16 @@ def _integer(digits: str) -> float:
     return int(digits) if len(digits) < _DIGITS else math.inf
 
 
-def read_lines(path: Path, numbers: Sequence[str] = ()) -> Iterator[tuple[str, dict[str, Any]]]:
+def read_lines(
+    path: Path, numbers: Sequence[str] = (), *, is_whole: bool = False
+) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yields `("FILE line N", object)` for each non-blank line of a JSONL file. A missing file yields nothing.
 
     An unfinished last line, as a killed process leaves it, is skipped.
 
     Args:
         numbers: the keys that must be integers in every line.
+        is_whole: the file was written in one piece, so that an unfinished last line is an error.
 
     Raises:
         RaftError: if any other line is not a JSON object with these keys. It names the file and the line.
@@ -99,6 +102,8 @@ def read_lines(path: Path, numbers: Sequence[str] = ()) -> Iterator[tuple[str, d
                 where = f"{path} line {number}"
                 if isinstance(value, Unusable):
                     if _is_torn(line):
+                        if is_whole:
+                            raise RaftError(f"{where}: the file is cut off there; put it back as it was")
                         return
                     raise RaftError(f"{where}: {value}; repair or delete it")
                 for key in numbers:

@@ -53,7 +53,7 @@ def example_fault(line: object, stream: Stream) -> str | None:
 
 def read_examples(path: Path, stream: Stream) -> Iterator[Line]:
     """Yields the lines of a stream's file. Raises `RaftError` for a line that is no example of `stream`."""
-    for where, line in read_lines(path):
+    for where, line in read_lines(path, is_whole=True):
         if fault := example_fault(line, stream):
             raise RaftError(f"{where}: {fault}; put the file back as it was, or start anew with --run-dir")
         yield line

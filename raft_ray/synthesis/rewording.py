@@ -37,7 +37,7 @@ def _checked_lines(folder: Path, rows: int) -> Iterator[Line]:
     fix = "put the file and the rows back as they were, or start a new run with --run-dir"
     if not (folder / FILE).exists():
         raise RaftError(f"{folder / FILE}: is missing, and the training there has used it; {fix}")
-    for where, line in read_lines(folder / FILE, ["row"]):
+    for where, line in read_lines(folder / FILE, ["row"], is_whole=True):
         texts = line.get("questions")
         if not (0 <= line["row"] < rows and isinstance(texts, list) and all(isinstance(text, str) for text in texts)):
             raise RaftError(f"{where}: does not list `questions` for one of the {rows} training rows; {fix}")

@@ -68,6 +68,9 @@ def test_stored_rewordings_are_read_back_or_refused(tmp_path):
     assert rewording.read_rewordings(tmp_path, 4) == {3: ["Why?"]}
     with pytest.raises(RaftError, match="one of the 3 training rows"):
         rewording.read_rewordings(tmp_path, 3)
+    (tmp_path / rewording.FILE).write_text('{"row": 3, "questions": ["Why?"]}\n{"row": 2, "quest')
+    with pytest.raises(RaftError, match=r"rewordings\.jsonl line 2: "):
+        rewording.read_rewordings(tmp_path, 4)
 
 
 def test_a_row_has_its_own_wording_first_and_then_each_in_turn():

@@ -6,9 +6,12 @@ import sys
 from pathlib import Path
 
 import pytest
+from typer.testing import CliRunner
 
 from actors.runtime.attach import ask, find
+from raft_ray.cli import app
 from raft_ray.errors import RaftError
+from raft_ray.runs.lock import locked
 
 
 @pytest.mark.parametrize("where", [".", "methods/sft", "methods/raft/lr=0.0001/seed0"])
@@ -45,3 +48,15 @@ def test_a_cluster_that_only_the_run_folder_names_is_not_joined(
         with pytest.raises(RaftError, match="nobody answers there"):
             ask(tmp_path, "status", **named)
         monkeypatch.setenv("RAY_ADDRESS", address)
+
+
+def test_status_gives_the_steps_of_a_run_whose_cluster_is_out_of_reach(tmp_path, monkeypatch):
+    (tmp_path / "cluster.json").write_text(json.dumps({"address": "127.0.0.1:1", "pipeline": "pipeline-0"}))
+    (tmp_path / "metrics.jsonl").write_text('{"step": 0}\n{"step": 1}\n')
+    monkeypatch.delenv("RAY_ADDRESS", raising=False)
+    monkeypatch.setattr("ray.is_initialized", lambda: False)
+    with locked(tmp_path, print):
+        done = CliRunner().invoke(app, ["status", str(tmp_path), "--json"])
+
+    assert json.loads(done.stdout) == {"state": "running", "step": 2}
+    assert "--address" in done.stderr

@@ -294,3 +294,10 @@ def test_a_call_outlasts_a_kill_for_memory_unless_the_actor_stays_dead(monkeypat
     assert remote.across_restarts(object, 60) == "answer"
     with pytest.raises(type(killed)):
         remote.across_restarts(object, 60)
+
+
+def test_a_full_disk_is_named_as_the_cause_of_a_failed_stage_1(tmp_path, monkeypatch):
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=0))
+
+    with pytest.raises(RaftError, match=f"^{tmp_path}: "), quiet_data(f"{tmp_path}/refine-*.log", start_timeout=1):
+        raise TimeoutError
