@@ -1,17 +1,13 @@
-"""Turns documents into training rows: questions whose answers are the documents' own sentences.
+"""Turns documents into training rows: questions whose answers are the documents' own text.
 
     finding.py          which of the sources are documents
-    reading.py          a file as blocks:
+    reading.py          a file as blocks, by plain_text.py or
                             markup.py, office.py ──> HTML ── html_content.py ── html_blocks.py
                             pdf_words.py ── pdf_tables.py ── pdf_pages.py ── pdf_blocks.py
-                            plain_text.py
-    tables.py           headers and merged cells, for every format
-    marks.py            raised text, footnotes and unreadable pieces, for every format
-    contents.py         printed tables of contents, for every format
-    passages.py         blocks as passages, each with its title and headings
-    collection.py       all passages of a run, and what could not be read
-    aims.py             the names, numbers and pieces of a passage that questions ask for
-    question_writer.py  a model's questions, which `evidence.py` checks
+                        with tables.py, marks.py, symbol_fonts.py and omissions.py for every format
+    answers.py          a section as sentences, rows, and whole lists, definitions and code
+    passages.py         those answers in passages, which collection.py gathers for a run
+    question_writer.py  a model's questions, which aims.py aims and evidence.py checks
     store.py            the files of those rows
 
 `actors.question_stage` runs the model. From there on a run reads the rows like any table.

@@ -1,7 +1,7 @@
 """Reads all documents of a run into passages, and says what was read and what was left out."""
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from zipfile import BadZipFile
@@ -10,13 +10,12 @@ from raft_ray.config import DataConfig
 from raft_ray.data.files.sources import records
 from raft_ray.documents.blocks import Document, TooLargeError, UnreadableError, single_spaced
 from raft_ray.documents.finding import Sources, text_field
+from raft_ray.documents.omissions import SHOWN, finished, some
 from raft_ray.documents.passages import DocumentPassage, split_passages
 from raft_ray.documents.plain_text import text_blocks
 from raft_ray.documents.reading import READERS, check_size, read_document
 from raft_ray.errors import DataError
 from raft_ray.matching.normalise import count_words
-
-SHOWN = 5
 
 
 @dataclass
@@ -44,38 +43,34 @@ def read_collection(
     Raises:
         DataError: if a file is above a limit, or if no file has any text.
     """
-    for path in sources.files:  # Every size is checked before the first file is read.
-        with _refusing(path), suppress(OSError, BadZipFile):
-            check_size(path)
     collection = Collection()
     passages: list[DocumentPassage] = []
-    for done, path in enumerate(sources.files):
-        progress(done, len(sources.files))
-        try:
-            with _refusing(path):
+    try:
+        for path in sources.files:  # Every size is checked before the first file is read.
+            with suppress(OSError, BadZipFile):
+                check_size(path)
+        for done, path in enumerate(sources.files):
+            progress(done, len(sources.files))
+            try:
                 document = read_document(path, config.encoding)
-        except UnreadableError as error:
-            collection.notices.append(f"{path}: left out, since it {error}")
-            continue
-        collection.files += 1
-        collection.pages += document.pages
-        if document.scanned_pages:
-            pages = _some(document.scanned_pages)
-            collection.notices.append(f"{path}: these pages are images without text, and are left out: {pages}")
-        collection.notices += (f"{path}: {notice}" for notice in document.notices)
-        passages += split_passages(document)
+            except UnreadableError as error:
+                collection.notices.append(f"{path}: left out, since it {error}")
+                continue
+            collection.files += 1
+            collection.pages += document.pages
+            collection.notices += (f"{path}: {notice}" for notice in document.notices)
+            passages += split_passages(document)
+    except TooLargeError as error:
+        raise DataError(f"data.train: {path} {error}") from error
     progress(len(sources.files), len(sources.files))
     for table in sources.text_tables:
         collection.files += 1
-        passages += (
-            each for row in _table_documents(table, config, collection.notices) for each in split_passages(row)
-        )
+        for document in _table_documents(table, config, collection.notices):
+            passages += split_passages(document)
     if sources.left_out:
-        collection.notices.append(
-            f"left out for the file type: {_some(sources.left_out)}; {' '.join(READERS)} are read"
-        )
+        collection.notices.append(f"left out for the file type: {some(sources.left_out)}; {' '.join(READERS)} are read")
     if sources.about:
-        collection.notices.append(f"left out as test data, settings or notes about the folder: {_some(sources.about)}")
+        collection.notices.append(f"left out as test data, settings or notes about the folder: {some(sources.about)}")
     first = {passage.text: passage for passage in reversed(passages)}
     collection.passages = [passage for passage in passages if first[passage.text] is passage]
     if repeated := len(passages) - len(first):
@@ -85,31 +80,24 @@ def read_collection(
     return collection
 
 
-@contextmanager
-def _refusing(path: Path) -> Iterator[None]:
-    try:
-        yield
-    except TooLargeError as error:
-        raise DataError(f"data.train: {path} {error}") from error
-
-
 def _table_documents(table: str, config: DataConfig, notices: list[str]) -> Iterator[Document]:
     """Yields a document for each row of a table of texts. A field `title` gives its title."""
     unread = []
+    omitted: list[str] = []
     for place, record in records(table, config, "train"):
         name = text_field(record)
         if not isinstance(record, dict) or name is None or not (blocks := text_blocks(record[name])):
             unread.append(place.line)
             continue
         title = next((value for key, value in record.items() if key.lower() == "title" and value), Path(table).stem)
-        yield Document(f"{table}, {place}", blocks, single_spaced(str(title)))
+        document = finished(Document(f"{table}, {place}", blocks, single_spaced(str(title))))
+        omitted += (f"{document.file}: {notice}" for notice in document.notices)
+        yield from [document] if document.blocks else []
+    notices += omitted[:SHOWN]
+    if len(omitted) > SHOWN:
+        notices.append(f"{table}: parts of further rows are left out likewise: {len(omitted) - SHOWN:,}")
     if unread:
-        notices.append(f"{table}: these rows have no text, and are left out: {_some(unread)}")
-
-
-def _some(things: Sequence[object]) -> str:
-    more = f" and {len(things) - SHOWN:,} more" if len(things) > SHOWN else ""
-    return ", ".join(map(str, things[:SHOWN])) + more
+        notices.append(f"{table}: these rows have no text, and are left out: {some(unread)}")
 
 
 def _counted(count: int, noun: str) -> str:

@@ -6,7 +6,7 @@ than the question does. A reader therefore looks for the answer from the questio
 
 from collections.abc import Sequence
 
-from raft_ray.documents.aims import Aim, sentences_of
+from raft_ray.documents.aims import Aim
 from raft_ray.documents.passages import DocumentPassage
 from raft_ray.matching.key_facts import content_words
 from raft_ray.matching.sentences import closing_mark
@@ -31,15 +31,11 @@ def are_answered(asked: Sequence[AimedQuestion], reader: SpanReader | None) -> l
         return [_is_nearest(*each) for each in asked]
     read = [_around(aim, passage) for _, aim, passage in asked]
     # Without a full stop after each row of a table, the reader takes a name for the end of the row before it.
-    spans = reader.read(
-        [
-            (question, f"{passage.topic}.", [each if closing_mark(each) else f"{each}." for each in sentences])
-            for (question, _, passage), sentences in zip(asked, read, strict=True)
-        ]
-    )
+    closed = ([text if closing_mark(text) else f"{text}." for text in texts] for texts, _ in read)
+    spans = reader.read([(question, f"{passage.topic}.", next(closed)) for question, _, passage in asked])
     return [
-        span.probability >= MIN_PROBABILITY and sentences[span.sentence] == aim.sentence and _adds(span.text, question)
-        for (question, aim, _), sentences, span in zip(asked, read, spans, strict=True)
+        span.probability >= MIN_PROBABILITY and span.sentence == aimed and _adds(span.text, question)
+        for (question, _, _), (_, aimed), span in zip(asked, read, spans, strict=True)
     ]
 
 
@@ -49,15 +45,18 @@ def _adds(answer: str, question: str) -> bool:
 
 def _is_nearest(question: str, aim: Aim, passage: DocumentPassage) -> bool:
     words = set(content_words(question))
-    shared = {sentence: len(words.intersection(content_words(sentence))) for sentence in sentences_of(passage)}
-    own = shared.pop(aim.sentence)
-    return own >= MIN_SHARED_WORDS and own > max(shared.values(), default=0) and _adds(aim.sentence, question)
+    shared = {answer: len(words.intersection(content_words(answer.text))) for answer in passage.answers}
+    own = shared.pop(aim.answer)
+    return own >= MIN_SHARED_WORDS and own > max(shared.values(), default=0) and _adds(aim.answer.text, question)
 
 
-def _around(aim: Aim, passage: DocumentPassage) -> list[str]:
-    sentences = sentences_of(passage)
-    aimed = sentences.index(aim.sentence)
-    nearest = sorted(range(len(sentences)), key=lambda place: abs(place - aimed))[:READ_SENTENCES]
-    while len(nearest) > 1 and sum(len(sentences[place]) for place in nearest) > READ_CHARACTERS:
+def _around(aim: Aim, passage: DocumentPassage) -> tuple[list[str], int]:
+    """Returns the answers that the reader sees, and the place of the aimed one. A long list is shortened for it."""
+    texts = [answer.text for answer in passage.answers]
+    aimed = passage.answers.index(aim.answer)
+    if len(texts[aimed]) > READ_CHARACTERS and aim.sentence not in (opening := texts[aimed][: READ_CHARACTERS // 2]):
+        texts[aimed] = f"{opening}\n{aim.sentence}" if "\n" in texts[aimed] else aim.sentence
+    nearest = sorted(range(len(texts)), key=lambda place: abs(place - aimed))[:READ_SENTENCES]
+    while len(nearest) > 1 and sum(len(texts[place]) for place in nearest) > READ_CHARACTERS:
         nearest.pop()
-    return [sentences[place] for place in sorted(nearest)]
+    return [texts[place] for place in sorted(nearest)], sorted(nearest).index(aimed)

@@ -4,34 +4,32 @@ Nothing is fetched or run.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import groupby
 
 from selectolax.lexbor import LexborHTMLParser, LexborNode
 
-from raft_ray.documents.blocks import BlockKind, Document, TextBlock, single_spaced, visible_text
-from raft_ray.documents.html_content import hidden_nodes, remove_furniture
+from raft_ray.documents.blocks import INDENT, BlockKind, Document, Omission, TextBlock, single_spaced, visible_text
+from raft_ray.documents.html_content import hidden_nodes, remove_furniture, take_comments
 from raft_ray.documents.marks import GAP, TICKED, UNTICKED, raised
+from raft_ray.documents.symbol_fonts import shown_text
 from raft_ray.documents.tables import Cell, table_blocks
+from raft_ray.matching.normalise import count_words
 
 MAX_COLUMNS = 200
+ARTICLE_WORDS = 100
+"""A cell with more words, and with paragraphs or tables of its own, is a column of the page."""
 
 _HEADINGS = {f"h{level}": level for level in range(1, 7)}
-_CONTAINERS = frozenset(
-    (
-        *("main", "article", "section", "header", "footer", "aside", "div", "p", "blockquote", "figure", "figcaption"),
-        *("caption", "details", "summary", "dl", "dt", "dd", "li", "address", "form", "fieldset", "legend", "center"),
-        *("hr", "table", "tr", "td", "th"),
-    )
-)
+_CONTAINERS = {"main", "article", "section", "header", "footer", "aside", "div", "p", "blockquote", "figure", "hr"}
+_CONTAINERS |= {"figcaption", "caption", "details", "summary", "dl", "dt", "dd", "li", "address", "form", "fieldset"}
+_CONTAINERS |= {"legend", "center", "table", "tr", "td", "th"}
 _NOTE_LINKS = "sup a[href^='#'], a[href^='#']:has(sup), a[role=doc-noteref][href^='#']"
 _ROMAN = ("", "i", "ii", "iii", "iv", "v", "vi", "vii", "viii", "ix")
 
 
 def read_html(file: str, html: str, *, is_site: bool = False) -> Document:
-    """Reads a page. Links give their text, and images nothing.
-
-    Args:
-        is_site: whether the page may have the menus and banners of a site around its content.
+    """Reads a page. Links give their text, and images nothing. A site's page may have menus, banners and comments.
 
     Example:
         >>> [block.text for block in read_html("", "<h1>Hours</h1><ol><li>Open <s>not</s> at nine<li>Close").blocks]
@@ -42,6 +40,7 @@ def read_html(file: str, html: str, *, is_site: bool = False) -> Document:
     _write_signs(page)
     hidden = hidden_nodes(page)
     page.strip_tags(["script", "style", "svg", "title"])
+    comments = TextBlock(BlockKind.paragraph, take_comments(page) if is_site else "", omission=Omission.comments)
     if is_site:
         remove_furniture(page)
     if page.body is None:
@@ -50,13 +49,18 @@ def read_html(file: str, html: str, *, is_site: bool = False) -> Document:
     for node in hidden:
         node.decompose(recursive=False)
     notes = list(_take_notes(page))
-    return Document(
-        file, [block for block in (*_blocks(page.body), *notes) if block.text], title, source_text=source_text
-    )
+    blocks = [block for block in (*_blocks(page.body), *notes, comments) if block.text]
+    return Document(file, blocks, title, source_text=source_text)
 
 
 def _write_signs(page: LexborHTMLParser) -> None:
-    """Replaces formulas, the fields of forms, and icons that fill a table's cell, by the text that they stand for."""
+    """Replaces formulas, symbol fonts, the fields of forms, and icons in a table by the text that they stand for."""
+    for node in page.css("font[face], [style*=font-family i]"):
+        named = re.search(r"(?i)(?<![\w-])font-family\s*:([^;,]*)", node.attrs.sget("style"))
+        font = named[1] if named else node.attrs.sget("face").partition(",")[0]
+        if shown_text("a", font) != "a":
+            for text in [each for each in node.traverse(include_text=True) if each.is_text_node]:
+                text.replace_with(shown_text(text.text(), font))
     for node in page.css("math"):
         tex = node.css_first("annotation[encoding*=tex]")
         text = node.attrs.sget("alttext") or (tex.text() if tex else "")
@@ -82,7 +86,7 @@ def _take_notes(page: LexborHTMLParser) -> Iterator[TextBlock]:
     notes: dict[str, LexborNode] = {}
     for link in page.css(_NOTE_LINKS):
         name = link.attrs.sget("href")[1:]
-        if name in targets and len(link.text(strip=True)) < 12 and not _is_inside(link, targets[name]):
+        if name in targets and len(link.text(strip=True)) < 12 and link not in targets[name].css(_NOTE_LINKS):
             notes[name] = targets[name]
             mark = link.parent if link.parent is not None and link.parent.tag == "sup" else link
             mark.insert_before(raised(f"#{targets[name].mem_id}"))
@@ -96,22 +100,16 @@ def _take_notes(page: LexborHTMLParser) -> Iterator[TextBlock]:
         note.decompose(recursive=False)
 
 
-def _is_inside(node: LexborNode | None, outer: LexborNode) -> bool:
-    while node is not None and node.mem_id != outer.mem_id:
-        node = node.parent
-    return node is not None
-
-
-def _blocks(parent: LexborNode) -> Iterator[TextBlock]:
-    """Yields the blocks below a node. It keeps a stack of its own, since unclosed tags nest without limit."""
+def _blocks(*nodes: LexborNode) -> Iterator[TextBlock]:
+    """Yields the blocks of nodes. It keeps a stack of its own, since unclosed tags nest without limit."""
     inline: list[str] = []
-    stack: list[LexborNode | None] = [None, *reversed(list(parent.iter(include_text=True)))]
+    stack: list[LexborNode | None] = [None, *reversed(nodes)]
     while stack:
         node = stack.pop()
         tag = node.tag if node is not None else "p"  # None is the end of a container.
         if tag in _CONTAINERS or tag in _HEADINGS or tag in ("ul", "ol", "pre"):
             lines = "\n".join(filter(None, map(single_spaced, "".join(inline).split("\n"))))
-            yield from [TextBlock(BlockKind.paragraph, re.sub(r"\n(?=[a-z]+\b(?![.):]\s))", " ", lines))] * bool(lines)
+            yield from [TextBlock(BlockKind.paragraph, lines.replace(INDENT, " "))] * bool(lines)
             inline = []
         if node is None:
             continue
@@ -127,6 +125,8 @@ def _blocks(parent: LexborNode) -> Iterator[TextBlock]:
             yield TextBlock(BlockKind.heading, _text(node).rstrip("¶ "), _HEADINGS[tag])
         elif tag in ("ul", "ol"):
             yield TextBlock(BlockKind.items, "\n".join(_items(node)))
+        elif tag == "dl" and node.css_first("dt") and node.css_first("dd"):
+            yield TextBlock(BlockKind.definitions, "\n".join(_definitions(node)))
         elif tag == "pre":
             for line_break in node.css("br"):
                 line_break.replace_with("\n")
@@ -139,7 +139,33 @@ def _blocks(parent: LexborNode) -> Iterator[TextBlock]:
 
 
 def _text(node: LexborNode) -> str:
-    return " ".join(" ".join(block.text for block in _blocks(node)).split())
+    """Returns the text below a node in one line. Inner rows and inner lists stand in parentheses."""
+    lines = []
+    for block in _blocks(*node.iter(include_text=True)):
+        text = re.sub(r"(?m)^.+", r"(\g<0>)", block.text) if block.kind is BlockKind.table else block.text
+        lines.append(GAP if block.omission else re.sub(r"(?:\n .*)+", r" (\g<0>)", text).replace("(\n  ", "("))
+    return " ".join(" ".join(lines).split())
+
+
+def _indented(label: str, blocks: Iterable[TextBlock]) -> Iterator[str]:
+    """Yields the lines of an item or a definition. Its first paragraph follows the label, and the rest is indented."""
+    for block in blocks:
+        lines = [GAP] if block.omission else block.text.splitlines()
+        if label and lines:
+            yield f"{label} {lines.pop(0)}" if block.kind in (BlockKind.paragraph, BlockKind.heading) else label
+            label = ""
+        yield from (f"  {line}" for line in lines)
+
+
+def _definitions(node: LexborNode) -> Iterator[str]:
+    """Yields each term, or group of terms, with all of its definitions."""
+    children = (each for child in node.iter() for each in (child.iter() if child.tag == "div" else [child]))
+    label = ""
+    for is_term, group in groupby(children, key=lambda child: child.tag == "dt"):
+        if is_term:
+            label = ", ".join(_text(term).rstrip(":：¶ ") for term in group) + ":"
+        else:
+            yield from _indented(label, _blocks(*group))
 
 
 def _items(node: LexborNode) -> Iterator[str]:
@@ -151,18 +177,12 @@ def _items(node: LexborNode) -> Iterator[str]:
     step = -1 if "reversed" in node.attrs else 1
     number = _number(node, "start", 1 if step > 0 else len(items)) - step
     for item in items:
-        if item.tag in ("ul", "ol"):
-            yield from (f"  {line}" for line in _items(item))
-        elif item.tag != "li":
-            yield single_spaced(item.text()) if item.is_text_node else _text(item)
-        else:
+        label = ""
+        if item.tag == "li":
             number = _number(item, "value", number + step)
-            label = item.attrs.sget("data-label") or (
-                _label(number, node.attrs.sget("type")) if node.tag == "ol" else "-"
-            )
-            lines = [line for block in _blocks(item) for line in block.text.splitlines()]
-            for index, line in enumerate(lines):
-                yield line if line.startswith("| ") else f"  {line}" if index else f"{label} {line}"
+            label = _label(number, node.attrs.sget("type")) if node.tag == "ol" else "-"
+            label = item.attrs.sget("data-label") or label
+        yield from _indented(label, _blocks(item))
 
 
 def _label(number: int, kind: str) -> str:
@@ -189,15 +209,18 @@ def _holds_data(table: LexborNode) -> bool:
     rows = _rows(table)
     if table.attrs.sget("role") == "presentation" or max(map(len, rows), default=0) < 2:
         return False
-    if all(map(_is_header, rows[0])) and any(cell.text(strip=True) for cell in rows[0]) and len(rows) > 1:
+    named = [cell for cell in rows[0] if cell.text(strip=True)]
+    if named and all(map(_is_header, named)) and len(rows) > 1:
         return True
-    blocks = "table, :is(h1, h2, h3, h4, h5, h6) + *" if len(rows) > 1 else "table, h1, h2, h3, p + p"
-    return not any(cell.css_first(blocks) for row in rows for cell in row)
+    cells = [cell for row in rows for cell in row]
+    if any(count_words(cell.text()) > ARTICLE_WORDS and cell.css_first("table, p + p, br + br") for cell in cells):
+        return False
+    blocks = ":is(h1, h2, h3, h4, h5, h6) + *" if len(rows) > 1 else "table, h1, h2, h3, p + p"
+    return not any(cell.css_first(blocks) for cell in cells)
 
 
 def _table(table: LexborNode) -> Iterator[TextBlock]:
-    for caption in (node for node in table.iter() if node.tag == "caption"):
-        yield TextBlock(BlockKind.paragraph, _text(caption))
+    yield from (TextBlock(BlockKind.paragraph, _text(node)) for node in table.iter() if node.tag == "caption")
     rows = _rows(table)
     grid: list[dict[int, Cell]] = [{} for _ in rows]
     for index, row in enumerate(rows):
@@ -216,4 +239,5 @@ def _is_header(cell: LexborNode) -> bool:
     """Returns whether a cell is declared a header, or has only bold text."""
     group = cell.parent and cell.parent.parent
     bold = "".join(each.text(strip=True) for each in cell.css("b, strong, h2, h3, h4, h5, h6"))
-    return cell.tag == "th" or (group is not None and group.tag == "thead") or bold == cell.text(strip=True)
+    is_declared = cell.tag == "th" or "scope" in cell.attrs or (group is not None and group.tag == "thead")
+    return is_declared or (bool(bold) and bold == cell.text(strip=True))

@@ -1,4 +1,4 @@
-"""Removes from a parsed page what is no content: furniture, and the text that is hidden or struck."""
+"""Removes from a parsed page what is no content: furniture, readers' comments, and hidden or struck text."""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -30,6 +30,35 @@ _HIDING_STYLE = re.compile(
 )
 _PANELS = "[role=tabpanel], [role=region], .tab-pane, .collapse, [class*=accordion], [class*=mathml]"
 """These parts are hidden only until the reader opens them, or hold a formula for screen readers."""
+_COMMENTS_NAME = re.compile(
+    r"(?i)(?!(?:has|with|no|tag|category)[-_]|.*(?:open|closed|abled|allowed)$)(?:.*[-_]|.*(?=(?-i:[A-Z])))?"
+    r"(?:comments?(?:list|area|box|form)?|disqus|kommentare?|commentaires?|comentarios?|user-?reviews?)(?-i:(?![a-z]))"
+)
+_COMMENTS_HEADING = re.compile(
+    r"(?i)(?:(?:\d+|one) (?:comments?|responses?|repl(?:y|ies)|thoughts?)(?: (?:on|to) [\"“‘'].*)?|leave a reply"
+    r"|(?:reader|user|visitor|customer|guest)s?['’]? (?:comments|reviews)|(?:\d+ )?(?:comments|(?:leser)?kommentare"
+    r"|commentaires|coment[aá]rios|commenti|reacties|комментарии|评论|コメント))[\s:(\d)]*"
+)
+
+
+def take_comments(page: LexborHTMLParser) -> str:
+    """Removes the parts that are declared, named or headed as readers' comments, and returns their text."""
+    parts = []
+    for heading in page.css("h2, h3, h4, h5"):
+        if _COMMENTS_HEADING.fullmatch(" ".join(heading.text().split())):
+            section = [heading]
+            while (node := section[-1].next) is not None and not "h1" <= (node.tag or "") <= (heading.tag or ""):
+                section.append(node)
+            # A manual's section on comments shows code.
+            parts += [] if any(each.is_element_node and each.css_first("pre, code") for each in section) else section
+    for node in page.css("body :is(div, section, aside, article, ol, ul, li, dl, table, blockquote, p):not(pre *)"):
+        names = " ".join(node.attrs.sget(key).rpartition("/")[2] for key in ("itemprop", "itemtype", "role"))
+        names += f" {node.attrs.sget('class')} {node.id if node.id and not node.css_first('.headerlink, pre') else ''}"
+        if any(map(_COMMENTS_NAME.match, names.split())) and node.css_first("main, h1") is None:
+            parts.append(node)
+    text = " ".join(node.text(separator=" ") for node in parts)
+    _remove(parts)
+    return text if len(set(text.split())) > 2 else ""  # A counter such as "0 comments" needs no notice.
 
 
 def remove_furniture(page: LexborHTMLParser) -> None:
@@ -48,10 +77,7 @@ def remove_furniture(page: LexborHTMLParser) -> None:
 
 def hidden_nodes(page: LexborHTMLParser) -> list[LexborNode]:
     """Returns the nodes that are hidden or struck by a tag, an attribute, or a style in the page itself."""
-    nodes = [
-        *page.css(_HIDDEN),
-        *(node for node in page.css("[style]") if _HIDING_STYLE.search(node.attrs.sget("style"))),
-    ]
+    nodes = page.css(_HIDDEN) + [node for node in page.css("[style]") if _HIDING_STYLE.search(node.attrs.sget("style"))]
     for selector in _hiding_selectors(page):
         with suppress(SelectolaxError):  # A selector such as `::before` selects no node.
             nodes += page.css(selector)
@@ -74,9 +100,7 @@ def _hiding_selectors(page: LexborHTMLParser) -> Iterator[str]:
 
 
 def _has_content(node: LexborNode) -> bool:
-    return (
-        node.css_first("main, [role=main], article") is not None or node.css_first("h1:not(:has(a), a *)") is not None
-    )
+    return node.css_first("main, [role=main], article, h1:not(:has(a), a *)") is not None
 
 
 def _is_furniture(node: LexborNode) -> bool:

@@ -6,19 +6,16 @@ where it cannot tell what a document says. `resolve_marks` turns these signs int
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 import regex
 
-from raft_ray.documents.blocks import BlockKind, TextBlock
+from raft_ray.documents.blocks import BlockKind, Omission, TextBlock
 
 GAP = "\ufffd"
 OPEN, CLOSE = "\ufdd0", "\ufdd1"
 """These noncharacters enclose raised text. No document has them."""
 TICKED, UNTICKED = "☒", "☐"
-WINGDINGS = {0xF0FC: "✓", 0xF0FB: "✗", 0xF0FE: TICKED, 0xF0FD: TICKED, 0xF078: TICKED, 0xF0A8: UNTICKED}
-WINGDINGS |= {0xF06F: UNTICKED, 0xF071: UNTICKED, 0xF0E0: "→", 0xF0E8: "→"}
-"""The ticks, boxes and arrows of the font Wingdings, which has private code points."""
 MAX_REPEATED_NOTE = 1000
 """A footnote with more characters stands only at the first of its marks."""
 
@@ -35,7 +32,6 @@ _SENTENCE_END = regex.compile(
     rf"(?<=(?<!\b\p{{Lu}}\p{{Ll}}?|\.\pL|\b[Nn]o|\bMrs)[.!?][\"”')]?(?:{OPEN}[^{CLOSE}]{{0,80}}{CLOSE})*)"
     r" (?=[^\p{Ll}])|(?<=[。！？])(?!\ufdd0)|\n"
 )
-_LINE_END = regex.compile(r"\n")
 
 
 def raised(text: str) -> str:
@@ -43,14 +39,14 @@ def raised(text: str) -> str:
     return f"{OPEN}{text.strip()}{CLOSE}{' ' * text[-1:].isspace()}" if text.strip() else text
 
 
-def resolve_marks(blocks: Sequence[TextBlock]) -> tuple[list[TextBlock], list[TextBlock]]:
-    """Returns the blocks in plain text, and the sentences and table rows that are left out since they have a `GAP`.
+def resolve_marks(blocks: Sequence[TextBlock]) -> list[TextBlock]:
+    """Returns the blocks in plain text. A sentence or a table's row with a `GAP` is omitted, and a list or code whole.
 
     A footnote follows the sentence of its mark in parentheses.
 
     Example:
         >>> texts = f"It costs $14{raised('1')} for 10{raised('3')} litres. Ask us.", f"{raised('1')} Cash only."
-        >>> [block.text for block in resolve_marks([TextBlock(BlockKind.paragraph, text) for text in texts])[0]]
+        >>> [block.text for block in resolve_marks([TextBlock(BlockKind.paragraph, text) for text in texts])]
         ['It costs $14 for 10^3 litres. (Cash only.) Ask us.']
     """
     blocks = [part for block in blocks for part in _single_notes(replace(block, text=_SEAM.sub("", block.text)))]
@@ -58,24 +54,28 @@ def resolve_marks(blocks: Sequence[TextBlock]) -> tuple[list[TextBlock], list[Te
     linked = {note for marks in links.values() for notes in marks.values() for note in notes}
     notes = {note: " ".join(_plain(_MARK.sub("", blocks[note].text, count=1)).split()) for note in linked}
     kept: list[TextBlock] = []
-    lost: list[TextBlock] = []
     for index, block in enumerate(blocks):
         if index in notes:
             continue
         units = list(_units(block, links.get(index, {}), notes))
-        lost += [replace(block, text=text + added) for text, added in units if GAP in text + added]
+        texts = [text.rstrip() + added + text[len(text.rstrip()) :] for text, added in units]
         if block.kind is BlockKind.heading:  # It stays, or its section would fall under the heading before it.
-            text, added = ("".join(parts).replace(GAP, "…").strip() for parts in zip(*units, strict=True))
-            kept += [replace(block, text=text), TextBlock(BlockKind.paragraph, added, page=block.page)]
-        elif block.kind is not BlockKind.table or GAP not in "".join(units[0]):  # Rows need their header.
-            text = "".join(_with_notes(text, added) for text, added in units if GAP not in text + added)
-            kept.append(replace(block, text=text.rstrip()))
-    return [block for block in kept if block.text], lost
+            text, added = ("".join(parts).strip() for parts in zip(*units, strict=True))
+            kept.append(replace(block, text=text.replace(GAP, "…")))
+            block, texts = replace(block, kind=BlockKind.paragraph), [added, text * (GAP in text)]
+        if block.omission or block.kind not in (BlockKind.paragraph, BlockKind.table):
+            texts = ["".join(texts)]
+        if block.kind is BlockKind.table:  # The clear rows stay together, below the words that introduce them.
+            texts = sorted((text.rstrip() + "\n" for text in texts), key=lambda text: GAP in text)
+        for is_unclear, group in groupby(texts, key=lambda text: GAP in text):
+            omission = block.omission or (Omission.unclear if is_unclear else None)
+            kept.append(replace(block, text="".join(group).rstrip(), omission=omission))
+    return [block for block in kept if block.text or block.omission]
 
 
 def _single_notes(block: TextBlock) -> list[TextBlock]:
     """Cuts a paragraph that holds several footnotes into one for each."""
-    if block.kind is not BlockKind.paragraph:
+    if block.kind is not BlockKind.paragraph or block.omission:
         return [block]
     is_note = _MARK.match(block.text) and not block.text.startswith(f"{OPEN}#")
     separator = r"\s" if is_note else r"\n"
@@ -85,8 +85,8 @@ def _single_notes(block: TextBlock) -> list[TextBlock]:
 
 def _units(block: TextBlock, links: dict[int, list[int]], notes: dict[int, str]) -> Iterator[tuple[str, str]]:
     """Yields each sentence or line of a block in plain text, with the text of its footnotes."""
-    is_lines = block.kind in (BlockKind.table, BlockKind.code)
-    ends = [end.end() for end in (_LINE_END if is_lines else _SENTENCE_END).finditer(block.text)]
+    separator = r"\n" if block.kind in (BlockKind.table, BlockKind.code) else _SENTENCE_END
+    ends = [end.end() for end in regex.finditer(separator, block.text)]
     for start, end in pairwise([0, *ends, len(block.text)]):
         marks = [mark for mark in _MARK.finditer(block.text, start, end) if mark.start() in links]
         edges = [start, *(edge for mark in marks for edge in mark.span()), end]
@@ -94,11 +94,6 @@ def _units(block: TextBlock, links: dict[int, list[int]], notes: dict[int, str])
         own = dict.fromkeys(note for mark in marks for note in links[mark.start()])
         yield _plain(text), "".join(f" ({notes[note]})" for note in own if notes[note])
         notes |= {note: "" for note in own if len(notes[note]) > MAX_REPEATED_NOTE}
-
-
-def _with_notes(text: str, notes: str) -> str:
-    end = len(text.rstrip().removesuffix(" |"))
-    return text[:end] + notes + text[end:]
 
 
 def _link_notes(blocks: Sequence[TextBlock]) -> dict[int, dict[int, list[int]]]:

@@ -14,15 +14,19 @@ from typing import Any
 import anydoc
 from lxml import etree
 
-from raft_ray.documents.marks import TICKED, UNTICKED, raised
+from raft_ray.documents.blocks import INDENT, UNTITLED_SLIDE
+from raft_ray.documents.marks import GAP, TICKED, UNTICKED, raised
+from raft_ray.documents.symbol_fonts import shown_text
 from raft_ray.documents.word_xml import OFF, prepare_word
 
 UNREAD_PARTS = re.compile(r"(word|ppt)/(media|embeddings|fonts)/")
 
 _TEXT_PARTS = re.compile(r"word/(document\d*|footnotes|endnotes)\.xml|ppt/(slides|notesSlides)/[^/]+\.xml")
 _LIST_TYPES = {"decimal": "1", "lower_alpha": "a", "upper_alpha": "A", "lower_roman": "i", "upper_roman": "I"}
-_UNTITLED = """<sp xmlns="{}" xmlns:a="{}"><nvSpPr><nvPr><ph type="title"/></nvPr></nvSpPr>
-<txBody><a:p><a:r><a:t>Untitled slide</a:t></a:r></a:p></txBody></sp>"""
+_INDENT = re.compile(r"(?:^|(?<=<br>))[ \t]+(?=[^\s<])")
+_FONTS = ("{*}latin", "{*}sym")
+_UNTITLED = f"""<sp xmlns="{{}}" xmlns:a="{{}}"><nvSpPr><nvPr><ph type="title"/></nvPr></nvSpPr>
+<txBody><a:p><a:r><a:t>{UNTITLED_SLIDE}</a:t></a:r></a:p></txBody></sp>"""
 
 
 def office_as_html(path: Path) -> tuple[str, str, str]:
@@ -56,12 +60,16 @@ def _prepare_slide(root: Any, name: str) -> str:
         etree.strip_elements(root, "{*}sp", "{*}graphicFrame", "{*}pic")
     for shape in root.findall(".//{*}cNvPr[@hidden='1']/../.."):
         shape.getparent().remove(shape)
-    for run in root.findall(".//{*}tblPr[@firstRow='1']/../{*}tr[1]//{*}r"):
+    headers = (".//{*}tblPr[@firstRow='1']/../{*}tr[1]//{*}r", ".//{*}tblPr[@firstCol='1']/../{*}tr/{*}tc[1]//{*}r")
+    for run in (run for path in headers for run in root.findall(path)):
         if run.find("{*}rPr") is None:
             run.insert(0, etree.Element(f"{run.tag}Pr"))
         run.find("{*}rPr").set("b", "1")
     for text in root.findall(".//{*}r/{*}rPr/../{*}t"):
         properties = text.getparent().find("{*}rPr")
+        latin, symbol = ("".join(each.get("typeface", "") for each in properties.iterfind(tag)) for tag in _FONTS)
+        signs = (shown_text(sign, symbol if sign >= "\uf000" else latin) for sign in text.text or "")
+        text.text = re.sub(r"[\ue000-\uf8ff]", GAP, "".join(signs))
         if properties.get("strike", "noStrike") != "noStrike":
             text.text = ""
         elif float(properties.get("baseline", "0").rstrip("%")) > 0:
@@ -87,16 +95,14 @@ def _html(blocks: Iterable[Any]) -> str:
 
 
 def _block(block: Any) -> str:
+    text = "".join(map(_inline, block.content or ()))
     match block.kind:
         case "heading":
-            return f"<h{min(block.level, 6)}>{_inline(block.content)}</h{min(block.level, 6)}>"
+            return f"<h{min(block.level, 6)}>{text}</h{min(block.level, 6)}>"
         case "paragraph":
-            return f"<p>{_inline(block.content)}</p>"
+            return f"<p>{_INDENT.sub(lambda space: INDENT * len(space[0].expandtabs(4)), text)}</p>"
         case "list":
-            items = (
-                f"<li data-label='{escape(each.marker_label or '')}'>{_html(each.blocks)}</li>"
-                for each in block.list.items
-            )
+            items = (f"<li data-label='{escape(it.marker_label or '')}'>{_html(it.blocks)}" for it in block.list.items)
             tag = "ul" if block.list.marker == "bullet" else "ol"
             return f"<{tag} start={block.list.start} type={_LIST_TYPES.get(block.list.marker)}>{''.join(items)}</{tag}>"
         case "table":
@@ -113,20 +119,14 @@ def _cell(cell: Any) -> str:
     return f"<td colspan={cell.col_span} rowspan={cell.row_span}>{_html(cell.blocks)}</td>"
 
 
-def _inline(content: Iterable[Any]) -> str:
-    parts = []
-    for each in content:
-        match each.kind:
-            case "text":
-                parts.append(f"<b>{escape(each.text)}</b>" if each.style.bold else escape(each.text))
-            case "math":
-                parts.append(f"${escape(each.text)}$")
-            case "link":
-                parts.append(_inline(each.content))
-            case "note_ref":
-                parts.append(f"<a role=doc-noteref href='#{escape(each.note_id)}'></a>")
-            case "checkbox":
-                parts.append(TICKED if each.checked else UNTICKED)
-            case "line_break":
-                parts.append("<br>")
-    return "".join(parts)
+def _inline(each: Any) -> str:
+    match each.kind:
+        case "text":
+            return f"<b>{escape(each.text)}</b>" if each.style.bold else escape(each.text)
+        case "math":
+            return f"${escape(each.text)}$"
+        case "note_ref":
+            return f"<a role=doc-noteref href='#{escape(each.note_id)}'></a>"
+        case "checkbox":
+            return TICKED if each.checked else UNTICKED
+    return "<br>" if each.kind == "line_break" else "".join(map(_inline, each.content or ()))

@@ -3,11 +3,12 @@
 OCR is off, so nothing is downloaded.
 """
 
+import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
-from itertools import combinations, groupby
+from itertools import combinations, groupby, pairwise
 from pathlib import Path
 from typing import Any
 
@@ -15,14 +16,14 @@ import pypdfium2 as pdfium
 import pypdfium2.raw as raw
 from liteparse import LiteParse
 
-from raft_ray.documents.blocks import TooLargeError, UnreadableError, single_spaced
-from raft_ray.documents.marks import TICKED, UNTICKED
-from raft_ray.documents.pdf_tables import CellGrid, ruled_tables, with_open_tables
+from raft_ray.documents.blocks import BlockKind, Omission, TextBlock, TooLargeError, UnreadableError
+from raft_ray.documents.marks import GAP
+from raft_ray.documents.pdf_tables import unruled_cells, with_ruled_tables
 from raft_ray.documents.pdf_words import Box, TextSpan, join_words, read_words
 
 MAX_PAGES = 5000
-MAX_FIELD_WORDS = 4
-"""Longer texts that stand side by side are columns of prose, and no label with its value."""
+MARGIN = 0.12
+"""Running lines stand in this share of the page's height, at its top or bottom."""
 
 
 @dataclass
@@ -31,16 +32,9 @@ class Page:
 
     number: int
     height: float
-    regions: list[tuple[str, list[TextSpan | CellGrid]]]
-    """liteparse's kind of each region, and its content."""
-    turned: str
-    """The text that runs across the other lines."""
+    lines: list[TextSpan]
+    omitted: list[TextBlock]
     hidden: str
-    is_scan: bool
-
-    @property
-    def lines(self) -> list[TextSpan]:
-        return [part for _, parts in self.regions for part in parts if isinstance(part, TextSpan)]
 
 
 def read_pages(path: Path) -> list[Page]:
@@ -67,78 +61,74 @@ def read_pages(path: Path) -> list[Page]:
         if error.err_code in (raw.FPDF_ERR_PASSWORD, raw.FPDF_ERR_SECURITY):
             raise UnreadableError("is encrypted; save a copy without a password") from error
         raise UnreadableError("is a broken PDF; export it again") from error
-    kinds = Counter(kind for page in pages for kind, parts in page.regions for _ in parts)
+    kinds = Counter(line.kind for page in pages for line in page.lines)
     if kinds["code"] > 3 * kinds["paragraph"]:  # A typewritten document is no code.
         for page in pages:
-            page.regions = [("paragraph" if kind == "code" else kind, parts) for kind, parts in page.regions]
+            page.lines = [replace(line, kind="paragraph") if line.kind == "code" else line for line in page.lines]
     return pages
 
 
 def _read_page(page: Any, layout: Any) -> Page:
-    rules = list(_rules(layout.vector_graphics))
+    number, rules = layout.page_num, list(_rules(layout.vector_graphics))
     words, turned, hidden = read_words(page, rules)
-    regions = _Regions(layout.blocks)
-    for field in layout.form_fields or ():
-        _insert_field(words, field)
-    if len(turned) > len(words):  # The page lies on its side, where liteparse's places do not hold.
-        rules, regions, readings = [], _Regions([]), []
-        for rotation in (0, 90, 180, 270):
-            page.set_rotation(rotation)
-            readings.append(read_words(page, rules))
-        words, turned, hidden = max(readings, key=lambda reading: len(reading[0]))
-    tables, taken = ruled_tables(words, rules)
-    parts: list[TextSpan | CellGrid] = []
-    for is_taken, indices in groupby(range(len(words)), key=taken.__contains__):
-        if is_taken:
-            parts += [tables[index] for index in indices if index in tables]
-        else:
-            groups = groupby(join_words([words[index] for index in indices]), key=regions.index)
-            parts += with_open_tables([span for _, group in groups for span in _by_rows(list(group))], regions.is_table)
+    # Only a guess would tell the label of a form's field, so the lines beside a field are unclear.
+    fields = [field for field in layout.form_fields or () if field.rect and field.type not in ("button", "pushbutton")]
+    bands = [(-math.inf, field.rect.y, math.inf, field.rect.y + field.rect.height) for field in fields]
+    words = [replace(word, text=word.text + GAP) if any(map(word.is_in, bands)) else word for word in words]
+    words = with_ruled_tables(words, rules)
+    numbers = _line_numbers(words, page.get_height())
+    groups = groupby((word for word in words if word not in numbers), key=lambda word: word.kind)
+    spans = [span for kind, group in groups for span in (group if kind else join_words(list(group)))]
+    cells = unruled_cells(spans)
+    spans = [replace(span, kind=span.kind or "cell") if span in cells else span for span in spans]
+    unplaced = " ".join([*(word.text for word in turned), *(field.value for field in fields if field.value)])
+    omitted = [TextBlock(BlockKind.paragraph, unplaced, page=number, omission=Omission.unclear)] * bool(unplaced)
     # A scan may carry a page number as text.
-    is_bare = len(parts) <= 1 and not tables and all(isinstance(part, TextSpan) for part in parts)
-    is_scan = is_bare and any(page.get_objects(filter=[raw.FPDF_PAGEOBJ_IMAGE]))
-    turned_text, hidden_text = (" ".join(word.text for word in each) for each in (turned, hidden))
-    return Page(layout.page_num, page.get_height(), regions.fill(parts), turned_text, hidden_text, is_scan)
+    if len(spans) <= 1 and not any(span.rows for span in spans) and any(page.get_objects([raw.FPDF_PAGEOBJ_IMAGE])):
+        omitted.append(TextBlock(BlockKind.paragraph, "", page=number, omission=Omission.scanned))
+    lines = list(_in_reading_order(spans, layout.blocks))
+    return Page(number, page.get_height(), lines, omitted, " ".join(word.text for word in hidden))
 
 
-class _Regions:
-    """The paragraphs, headings, items and tables that liteparse has found on a page."""
-
-    def __init__(self, blocks: Sequence[Any]) -> None:
-        blocks = [block for block in blocks if block.bbox and block.kind not in ("rule", "figure")]
-        self.kinds = [block.kind for block in blocks] or ["paragraph"]
-        self.boxes = [_box(block.bbox) for block in blocks]
-        self.by_area = sorted(
-            range(len(blocks)), key=lambda index: blocks[index].bbox.width * blocks[index].bbox.height
-        )
-
-    def index(self, span: TextSpan) -> int | None:
-        return next((index for index in self.by_area if span.is_in(self.boxes[index])), None)
-
-    def is_table(self, span: TextSpan) -> bool:
-        return any(kind == "table" and span.is_in(box) for kind, box in zip(self.kinds, self.boxes, strict=False))
-
-    def fill(self, parts: Sequence[TextSpan | CellGrid]) -> list[tuple[str, list[TextSpan | CellGrid]]]:
-        """Sorts the parts into the regions. If regions overlap, the parts keep the order in which they are drawn."""
-        placed: list[tuple[int, TextSpan | CellGrid]] = []
-        for part in parts:
-            found = set(map(self.index, part.spans if isinstance(part, CellGrid) else [part]))
-            placed.append(
-                (min((each for each in found if each is not None), default=placed[-1][0] if placed else 0), part)
-            )
-        if not any(_overlap(*pair) for pair in combinations(self.boxes, 2)):
-            placed.sort(key=lambda each: each[0])
-        groups = groupby(placed, key=lambda each: each[0])
-        return [(self.kinds[index], [part for _, part in group]) for index, group in groups]
+def _line_numbers(words: Sequence[TextSpan], height: float) -> set[TextSpan]:
+    """Returns the numbers that count the lines, in ones or fives, to the left or the right of all other text."""
+    text = [word for word in words if not word.text.isdecimal() and MARGIN < word.y / height < 1 - MARGIN]
+    left, right = min((word.left for word in text), default=0), max((word.right for word in text), default=math.inf)
+    numbers = sorted((word for word in words if word.text.isdecimal() and len(word.text) < 6), key=lambda word: word.y)
+    sides = [word for word in numbers if word.right < left], [word for word in numbers if word.left > right]
+    counting = [(a, b) for side in sides for a, b in pairwise(side) if int(b.text) - int(a.text) in (1, 5)]
+    return set().union(*counting) if len(counting) >= max(2, sum(map(len, sides)) / 2) else set()
 
 
-def _overlap(one: Box, other: Box) -> bool:
-    """Returns whether two boxes share more than the space between two lines."""
-    return all(min(one[axis + 2], other[axis + 2]) - max(one[axis], other[axis]) > 8 for axis in (0, 1))
+def _in_reading_order(spans: Sequence[TextSpan], regions: Sequence[Any]) -> Iterator[TextSpan]:
+    """Yields whole lines, region by region. If regions overlap, the lines keep the order in which they are drawn."""
+    regions = [region for region in regions if region.bbox and region.kind not in ("rule", "figure")]
+    boxes = [(box.x - 1, box.y - 1, box.x + box.width + 1, box.y + box.height + 1) for box in (r.bbox for r in regions)]
+    by_area = sorted(range(len(regions)), key=lambda index: regions[index].bbox.width * regions[index].bbox.height)
+    placed: list[tuple[int, TextSpan]] = []
+    for span in spans:
+        placed.append((next((at for at in by_area if span.is_in(boxes[at])), placed[-1][0] if placed else 0), span))
+    shared = ([min(a[at + 2], b[at + 2]) - max(a[at], b[at]) for at in (0, 1)] for a, b in combinations(boxes, 2))
+    if all(min(extent) <= 8 for extent in shared):  # Neighbours share the space between two lines.
+        placed.sort(key=lambda each: each[0])
+    for (index, kind), group in groupby(placed, key=lambda each: (each[0], each[1].kind)):
+        lines = _whole_lines([span for _, span in group])
+        kind = kind or (regions[index].kind if regions and regions[index].kind in ("heading", "code") else "paragraph")
+        edges = min(line.left for line in lines), max(line.right for line in lines)
+        yield from (replace(line, kind=kind, region=edges) for line in lines)
 
 
-def _box(rectangle: Any) -> Box:
-    return rectangle.x - 1, rectangle.y - 1, rectangle.x + rectangle.width + 1, rectangle.y + rectangle.height + 1
+def _whole_lines(spans: Sequence[TextSpan]) -> list[TextSpan]:
+    """Joins the spans of each baseline, unless they belong to two columns of prose."""
+    lines: list[TextSpan] = []
+    for span in spans:
+        last = lines[-1] if lines else None
+        is_apart = last and span.left - last.right > 4 * span.size and len(last.text.split()) > 8
+        if last is None or span.kind or abs(span.y - last.y) >= span.size / 2 or is_apart:
+            lines.append(span)
+        else:
+            lines[-1] = replace(last.joined(" ", span), is_bold=span.is_bold)  # A heading's number may be plain.
+    return lines
 
 
 def _rules(graphics: Any) -> Iterator[Box]:
@@ -151,30 +141,3 @@ def _rules(graphics: Any) -> Iterator[Box]:
             yield left, top + height / 2, left + width, top + height / 2
         elif width < 2.5:
             yield left + width / 2, top, left + width / 2, top + height
-
-
-def _insert_field(words: list[TextSpan], field: Any) -> None:
-    """Puts the value of a form's field beside the nearest word of its line, or else after the line above it."""
-    is_box = field.type in ("checkbox", "radio", "radiobutton")
-    value = (TICKED if field.checked else UNTICKED) if is_box else single_spaced(field.value or "")
-    if not (value and field.rect) or ("button" in field.type and not is_box):
-        return
-    left, top, right, bottom = _box(field.rect)
-    level = [index for index, word in enumerate(words) if top <= word.y - word.size / 3 <= bottom]
-    above = [index for index, word in enumerate(words) if word.y <= top + 2 and word.left < right and word.right > left]
-    if level:
-        index = min(level, key=lambda index: max(left - words[index].right, words[index].left - right))
-        place = index + (words[index].left <= left)
-        word = words[index] = replace(words[index], is_spaced=words[index].is_spaced or place == index)
-        words.insert(place, TextSpan(value, left, min(right, left + len(value) * word.size / 2), word.y, word.size))
-    else:
-        index = max(above, key=lambda index: (words[index].y, index), default=len(words) - 1)
-        size = words[index].size if words else 10.0
-        words.insert(index + 1, TextSpan(value, left, right, top + size, size))
-
-
-def _by_rows(spans: list[TextSpan]) -> list[TextSpan]:
-    """Sorts a region by rows if it is a form or a table, which may be drawn column by column."""
-    counts = Counter(round(span.y) for span in spans)
-    is_level = min(counts.values()) > 1 and all(len(span.text.split()) <= MAX_FIELD_WORDS for span in spans)
-    return sorted(spans, key=lambda span: (round(span.y), span.left)) if is_level else spans

@@ -7,8 +7,8 @@ valid one. So the words come from here. Places are in points from the top left c
 import ctypes
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
-from itertools import groupby, pairwise
+from dataclasses import dataclass, field, replace
+from itertools import groupby
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -16,7 +16,8 @@ import pypdfium2 as pdfium
 import pypdfium2.raw as raw
 import regex
 
-from raft_ray.documents.marks import WINGDINGS, raised
+from raft_ray.documents.marks import raised
+from raft_ray.documents.symbol_fonts import shown_text
 
 CELL_GAP = 0.9
 """Two words with a gap of this many font sizes stand in different cells."""
@@ -26,7 +27,7 @@ MAX_PIXELS = 2000
 WATERMARK_SIZE = 36
 
 _WORD = regex.compile(r"[^\s\x02\ufffe]+[\x02\ufffe]?")
-_LETTERS = dict.fromkeys((*range(0x20), *range(0x80, 0xA0)), "\uf000") | WINGDINGS | {0x02: "-", 0xFFFE: "-"}
+_LETTERS = dict.fromkeys((*range(0x20), *range(0x80, 0xA0)), "\uf000") | {0x02: "-", 0xFFFE: "-"}
 """A control code is a symbol of its font. PDFium puts the last two in the place of a hyphen at the end of a line."""
 
 Box = tuple[float, float, float, float]
@@ -45,6 +46,12 @@ class TextSpan:
     is_bold: bool = False
     is_spaced: bool = True
     """Whether the file has a space before it. Other spaces are only gaps."""
+    kind: str = ""
+    """It is "table" for a table with rules, "cell" in a table without, or else liteparse's kind of its region."""
+    region: tuple[float, float] = (0, 0)
+    """The left and the right edge of the lines in its region."""
+    rows: list[list[list[TextSpan]]] = field(default_factory=list, compare=False)
+    """The lines of each cell of a table. A merged cell is the same list at each place that it covers."""
 
     def is_in(self, box: Box) -> bool:
         return box[0] <= (self.left + self.right) / 2 <= box[2] and box[1] <= self.y - self.size / 3 <= box[3]
@@ -64,14 +71,11 @@ class _Style(NamedTuple):
     is_turned: bool
     is_watermark: bool
     colour: tuple[int, ...]
+    font: str
 
 
 def read_words(page: Any, rules: Sequence[Box]) -> tuple[list[TextSpan], list[TextSpan], list[TextSpan]]:
-    """Returns the upright, the turned and the hidden words of a page, without watermarks and struck text.
-
-    Args:
-        rules: the lines that are drawn on the page.
-    """
+    """Returns the upright, the turned and the hidden words of a page, without watermarks and words struck by rules."""
     text = page.get_textpage()
     codes = (raw.FPDFText_GetUnicode(text, index) for index in range(text.count_chars()))
     characters = "".join(chr(code) if code <= 0x10FFFF else " " for code in codes)
@@ -90,7 +94,8 @@ def read_words(page: Any, rules: Sequence[Box]) -> tuple[list[TextSpan], list[Te
             is_spaced = indices[0] == word.start() > 0 and not raw.FPDFText_IsGenerated(text, indices[0] - 1)
             heights = range(round(style.y - 0.45 * style.size), round(style.y - 0.15 * style.size) + 1)
             if strokes := [rule for y in heights for rule in across.get(y, ()) if rule[3] - rule[1] < 1]:
-                indices = [index for index in indices if not _is_struck(letters.extent(index, index), strokes)]
+                middles = {index: sum(letters.extent(index, index)) / 2 for index in indices}
+                indices = [at for at, x in middles.items() if not any(rule[0] <= x <= rule[2] for rule in strokes)]
             if not indices or style.is_watermark:
                 continue
             left, right = letters.extent(indices[0], indices[-1])
@@ -99,6 +104,7 @@ def read_words(page: Any, rules: Sequence[Box]) -> tuple[list[TextSpan], list[Te
             for piece in ([index] for index in indices) if is_spread else [indices]:
                 written = "".join(characters[index] for index in piece).translate(_LETTERS)
                 written = written.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+                written = shown_text(written, style.font, is_decoded=True)
                 edges = letters.extent(piece[0], piece[0]) if is_spread else (left, right)
                 span = TextSpan(written, *edges, style.y, style.size, style.is_bold, is_spaced)
                 (turned if style.is_turned else upright if _is_visible(span, pixels, scale) else hidden).append(span)
@@ -112,14 +118,9 @@ class _Letters:
         self.text = text.raw
         self.styles: dict[int | None, _Style] = {}
         left, bottom, right, top = page.get_bbox()
-        self.to_view = pdfium.PdfMatrix(
-            *{
-                0: (1, 0, 0, -1, -left, top),
-                90: (0, 1, 1, 0, -bottom, -left),
-                180: (-1, 0, 0, 1, right, -bottom),
-                270: (0, -1, -1, 0, top, right),
-            }[page.get_rotation()]
-        )
+        turns = {0: (1, 0, 0, -1, -left, top), 90: (0, 1, 1, 0, -bottom, -left)}
+        turns |= {180: (-1, 0, 0, 1, right, -bottom), 270: (0, -1, -1, 0, top, right)}
+        self.to_view = pdfium.PdfMatrix(*turns[page.get_rotation()])
 
     def extent(self, first: int, last: int) -> tuple[float, float]:
         """Returns the left and the right edge of a range of characters."""
@@ -144,14 +145,11 @@ class _Letters:
             size = round(abs(raw.FPDFText_GetFontSize(self.text, index)) * math.hypot(view.c, view.d), 1) or 1.0
             is_pale = 150 < min(colour) < 255 or 0 < opacity < 160
             is_watermark = (size >= WATERMARK_SIZE and is_pale) or (size >= WATERMARK_SIZE / 2 and 10 < angle < 80)
-            is_bold = regex.search(rb"(?i)bold|black|-medi$|bx\d", font.value) is not None
+            name = font.value.decode("latin-1")
+            is_bold = regex.search(r"(?i)bold|black|-medi$|bx\d", name) is not None
             baseline = round(self.to_view.on_point(x.value, y.value)[1], 1)
-            self.styles[key] = _Style(baseline, size, is_bold, angle > 10, is_watermark, tuple(colour))
+            self.styles[key] = _Style(baseline, size, is_bold, angle > 10, is_watermark, tuple(colour), name)
         return self.styles[key]
-
-
-def _is_struck(extent: tuple[float, float], strokes: Sequence[Box]) -> bool:
-    return any(left <= sum(extent) / 2 <= right for left, _, right, _ in strokes)
 
 
 def _is_visible(word: TextSpan, pixels: np.ndarray, scale: float) -> bool:
@@ -166,22 +164,13 @@ def _is_visible(word: TextSpan, pixels: np.ndarray, scale: float) -> bool:
 
 def join_words(words: Sequence[TextSpan]) -> Iterator[TextSpan]:
     """Joins the words of each line, up to a gap that is as wide as the gap between two cells. Raised text is marked."""
-    if not words:
-        return
-    # A word processor writes its spaces, so a gap without one separates two narrow cells. TeX writes none.
-    writes_spaces = 6 * sum(word.is_spaced for word in words) > len(words)
-    spaces = {
-        (b.y, round(b.left - a.right)) for a, b in pairwise(words) if b.is_spaced and b.left - a.right > b.size / 3
-    }
     line = words[0]
     for word in words[1:]:
         size = max(line.size, word.size)
         gap = max(word.left - line.right, line.left - word.right)  # Arabic and Hebrew run to the left.
         is_smaller = min(line.size, word.size) < 0.9 * size
         is_level = abs(word.y - line.y) <= (0.7 if is_smaller and gap > -0.2 * size else 0.4) * size
-        # Justified text has wide spaces, and may leave some of them unwritten.
-        is_space = word.is_spaced or (word.y, round(gap)) in spaces
-        widest = 3 * CELL_GAP if is_space else 0.2 if writes_spaces and not is_smaller else CELL_GAP
+        widest = 3 * CELL_GAP if word.is_spaced else CELL_GAP  # Justified text has wide spaces.
         if not is_level or gap > widest * size:
             yield line
             line = word

@@ -18,7 +18,7 @@ from raft_ray.storage.json_files import write_lines
 def previewed_documents(config: Config) -> Iterator[list[str]]:
     """Replaces the documents of `data.train` by stand-in rows during the block, and yields the lines to print.
 
-    A stand-in has a real passage, and one of its sentences as the answer. Raises `DataError`.
+    A stand-in has a real passage, and one of its answers. Raises `DataError`.
     """
     sources = sort_sources(config.data)
     if not sources.has_documents:
@@ -31,7 +31,7 @@ def previewed_documents(config: Config) -> Iterator[list[str]]:
         for aim in choose_aims(passage, config.data.documents.questions)
     ]
     rows = [
-        WrittenRow(index, f'Question {number}, which the model writes about "{aim.part}"?', aim.sentence)
+        WrittenRow(index, f'Question {number}, which the model writes about "{aim.part}"?', aim.answer.taught)
         for number, (index, aim) in enumerate(aims, start=1)
     ]
     given = config.data.train

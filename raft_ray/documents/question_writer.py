@@ -1,8 +1,8 @@
-"""Turns passages into a table: the writer of messages asks about each sentence, and that sentence is the answer.
+"""Turns passages into a table: the writer of messages asks for each of their answers (`answers.py`).
 
     passage ── aims ──> MessageWriter("passage") ──> questions ── evidence ──> rows
                 ▲                                                               │
-                └──────────────── sentences with too few rows ──────────────────┘
+                └───────────────── answers with too few rows ───────────────────┘
 
 No model writes an answer, so no row can state what the document does not. The rows are then trained like any table's.
 """
@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import batched, islice
 
-from raft_ray.documents.aims import Aim, choose_aims, endless_aims, sentences_of
+from raft_ray.documents.aims import Aim, choose_aims, endless_aims
 from raft_ray.documents.evidence import are_answered
 from raft_ray.documents.passages import DocumentPassage
 from raft_ray.matching.key_facts import canonical, content_words, invented_facts
@@ -23,7 +23,7 @@ from raft_ray.models.span_reader import SpanReader
 from raft_ray.synthesis.message_writer import MessageWriter, SampleReplies
 
 MIN_ROWS = 3
-"""A sentence with fewer rows is trained too rarely to be learned."""
+"""An answer with fewer rows is trained too rarely to be learned."""
 FURTHER_ROUNDS = 2
 AIMS_PER_MISSING_ROW = 2
 _SOURCE = re.compile(
@@ -36,7 +36,7 @@ _SOURCE = re.compile(
 
 @dataclass(frozen=True)
 class WrittenRow:
-    """A question about a passage, and the sentence that answers it."""
+    """A question about a passage, and the passage's text that answers it."""
 
     passage: int
     """The passage's index."""
@@ -88,10 +88,8 @@ class QuestionWriter:
                             self.refused["repeated"] += 1
                     done += len(wanted)
         progress(total, total)
-        places = {
-            (at, text): place for at, each in enumerate(passages) for place, text in enumerate(sentences_of(each))
-        }
-        in_order = sorted(rows.values(), key=lambda row: (row.passage, places[row.passage, row.answer]))
+        taught = [[answer.taught for answer in passage.answers] for passage in passages]
+        in_order = sorted(rows.values(), key=lambda row: (row.passage, taught[row.passage].index(row.answer)))
         return _with_headings(in_order, passages)
 
     def _rows(
@@ -108,11 +106,10 @@ class QuestionWriter:
             in_context: the writer sees the whole passage, and so can name what a pronoun stands for. A small model then
                 often asks about another sentence, above all in a story, so further rounds show it the sentence alone.
         """
-        entries = [
-            {"text": passages[index].text if in_context else f"{passages[index].topic}\n\n{aim.sentence}"}
-            | aim._asdict()
-            for index, aim in wanted
-        ]
+        entries = []
+        for index, aim in wanted:
+            text = passages[index].text if in_context else f"{passages[index].topic}\n\n{aim.answer.text}"
+            entries.append({"text": text, "sentence": aim.sentence, "part": aim.part})
         asked = []
         for (index, aim), messages in zip(wanted, writer.write("passage", entries), strict=True):
             question = next(filter(is_question, split_sentences("\n".join(messages))), "")
@@ -123,19 +120,19 @@ class QuestionWriter:
         answered = are_answered([(question, aim, passages[index]) for index, aim, question in asked], self.reader)
         self.refused.update("unanswered" for is_answered in answered if not is_answered)
         return [
-            WrittenRow(index, question, aim.sentence)
+            WrittenRow(index, question, aim.answer.taught)
             for (index, aim, question), is_answered in zip(asked, answered, strict=True)
             if is_answered
         ]
 
 
 def _missing_aims(index: int, passage: DocumentPassage, rows: Counter[tuple[int, str]], seed: int) -> list[Aim]:
-    """Returns further aims at the sentences of a passage that have fewer than `MIN_ROWS` rows."""
+    """Returns further aims at the answers of a passage that have fewer than `MIN_ROWS` rows."""
     return [
         aim
-        for sentence in dict.fromkeys(sentences_of(passage))
-        if (missing := MIN_ROWS - rows[index, sentence]) > 0
-        for aim in islice(endless_aims([sentence], passage.title, seed), AIMS_PER_MISSING_ROW * missing)
+        for answer in passage.answers
+        if (missing := MIN_ROWS - rows[index, answer.taught]) > 0
+        for aim in islice(endless_aims([answer], passage.title, seed), AIMS_PER_MISSING_ROW * missing)
     ]
 
 

@@ -1,28 +1,23 @@
-"""Reads a file as a `Document`, and names what is left out of it. The libraries are imported when they are needed."""
+"""Reads a file as a `Document`. The libraries are imported when they are needed."""
 
 import codecs
 import io
 import re
 import zipfile
-from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from textwrap import shorten
 
 from raft_ray.data.files.text_encodings import UNDECODED, UTF8, WINDOWS, file_encoding
 from raft_ray.documents.blocks import MAX_TEXT_BYTES, BlockKind, Document, TextBlock, TooLargeError, UnreadableError
-from raft_ray.documents.contents import without_contents
-from raft_ray.documents.marks import GAP, resolve_marks
+from raft_ray.documents.omissions import finished
+from raft_ray.documents.passages import split_passages
 from raft_ray.documents.plain_text import text_blocks
 from raft_ray.errors import first_line
 from raft_ray.storage.json_files import Unusable
 
 MAX_BYTES = 100 * 2**20
 """The limit for a PDF or an Office file, most of which may be images."""
-LOST_SHARE = 0.05
-MIN_LOST_WORDS = 10
-"""A loss is named if at least this share and this number of a file's words stand nowhere in its blocks."""
 
 _OFFICE = (".docx", ".pptx")
 _OLE = b"\xd0\xcf\x11\xe0"
@@ -40,16 +35,12 @@ def check_size(path: Path) -> None:
         with zipfile.ZipFile(path) as archive:
             size = sum(member.file_size for member in archive.infolist() if not UNREAD_PARTS.match(member.filename))
         if size > MAX_TEXT_BYTES:
-            raise TooLargeError(
-                f"unpacks to {size / 2**20:,.1f} MiB of text, and the limit is {MAX_TEXT_BYTES >> 20} MiB; split it"
-            )
+            limit = MAX_TEXT_BYTES >> 20
+            raise TooLargeError(f"unpacks to {size / 2**20:,.1f} MiB of text, and the limit is {limit} MiB; split it")
 
 
 def read_document(path: Path, encoding: str | None = None) -> Document:
-    """Reads a file with one of the endings of `READERS`.
-
-    Args:
-        encoding: `data.encoding`, for a text file that is not in Unicode or Windows-1252.
+    """Reads a file with one of the endings of `READERS`. `encoding` is `data.encoding`.
 
     Raises:
         UnreadableError: if the file is empty, scanned, encrypted or broken.
@@ -68,32 +59,10 @@ def read_document(path: Path, encoding: str | None = None) -> Document:
         raise UnreadableError(f"cannot be read ({error.strerror or first_line(error)})") from error
     except Exception as error:  # The parsers raise anything on a damaged file.
         raise UnreadableError(f"is broken ({type(error).__name__}); save it again") from error
-    if document.scanned_pages and len(document.scanned_pages) == document.pages:
-        raise UnreadableError("is scanned, and has no text; add it with an OCR program such as OCRmyPDF")
-    blocks, unclear = resolve_marks(document.blocks)
-    notices = [*_unclear_notices(unclear), *_loss_notices(document)]
-    if not (blocks := without_contents(blocks)):
-        raise UnreadableError("; ".join(["has no text", *notices]))
-    return replace(document, blocks=blocks, notices=notices)
-
-
-def _unclear_notices(pieces: Sequence[TextBlock]) -> Iterator[str]:
-    if pieces:
-        pages = ", ".join(map(str, sorted({piece.page for piece in pieces if piece.page})))
-        where = f" (pages: {shorten(pages, 80, placeholder=' …')})" if pages else ""
-        sample = " ".join(pieces[0].text.replace(GAP, "…").split())[:60]
-        yield f'unclear sentences or table rows are left out: {len(pieces):,}{where}, such as "{sample}"'
-
-
-def _loss_notices(document: Document) -> Iterator[str]:
-    """Compares the words of the source with those of the blocks."""
-    kept = " ".join([document.title, *(block.text for block in document.blocks)])
-    known = set(re.findall(r"[^\W\d_]+", kept))
-    words = re.findall(r"[^\W\d_]{3,}", document.source_text)
-    lost = [word for word in words if word not in known]
-    if len(lost) >= max(MIN_LOST_WORDS, LOST_SHARE * len(words)):
-        sample = " ".join(lost[:8])[:80]
-        yield f'at least {len(lost):,} of its {len(words):,} words are hidden, struck or unread, such as "{sample}"'
+    document = finished(document)
+    if all(block.omission for block in document.blocks) or (document.notices and not split_passages(document)):
+        raise UnreadableError("; ".join(["has no text to teach", *document.notices]))
+    return document
 
 
 def _decoded(path: Path, given: str | None) -> str:
@@ -115,18 +84,13 @@ def _text(path: Path, encoding: str | None) -> Document:
     return Document(str(path), text_blocks(_decoded(path, encoding)))
 
 
-def _markdown(path: Path, encoding: str | None) -> Document:
+def _markup(path: Path, encoding: str | None) -> Document:
     from raft_ray.documents.html_blocks import read_html
-    from raft_ray.documents.markup import markdown_as_html
-
-    return read_html(str(path), markdown_as_html(_decoded(path, encoding), is_mdx=path.suffix.lower() == ".mdx"))
-
-
-def _restructured_text(path: Path, encoding: str | None) -> Document:
-    from raft_ray.documents.html_blocks import read_html
-    from raft_ray.documents.markup import restructured_text_as_html
+    from raft_ray.documents.markup import markdown_as_html, restructured_text_as_html
 
     text = _decoded(path, encoding)
+    if path.suffix.lower() != ".rst":
+        return read_html(str(path), markdown_as_html(text, is_mdx=path.suffix.lower() == ".mdx"))
     # docutils drops the directives that it does not know.
     prose = re.sub(r"(?m)^ *(?:\.\. |:[\w-]+:).*|:[\w:-]{1,40}:(?=`)|<[^<>\n]*>|https?://\S+", "", text)
     return replace(read_html(str(path), restructured_text_as_html(text)), source_text=prose)
@@ -144,7 +108,7 @@ def _html(path: Path, encoding: str | None) -> Document:
     return read_html(str(path), _decoded(path, encoding), is_site=True)
 
 
-def _office(path: Path, _: str | None) -> Document:
+def _office(path: Path, encoding: str | None) -> Document:
     from raft_ray.documents.html_blocks import read_html
     from raft_ray.documents.office import office_as_html
 
@@ -156,22 +120,11 @@ def _office(path: Path, _: str | None) -> Document:
     return Document(str(path), [*heading, *read_html(str(path), html).blocks], source_text=source_text)
 
 
-def _pdf(path: Path, _: str | None) -> Document:
+def _pdf(path: Path, encoding: str | None) -> Document:
     from raft_ray.documents.pdf_blocks import read_pdf
 
     return read_pdf(path)
 
 
-READERS: dict[str, Callable[[Path, str | None], Document]] = {
-    ".md": _markdown,
-    ".markdown": _markdown,
-    ".mdx": _markdown,
-    ".rst": _restructured_text,
-    ".txt": _text,
-    ".html": _html,
-    ".htm": _html,
-    ".pdf": _pdf,
-    ".docx": _office,
-    ".pptx": _office,
-}
-"""The reader of each file ending."""
+READERS = dict.fromkeys((".md", ".markdown", ".mdx", ".rst"), _markup)
+READERS |= {".txt": _text, ".html": _html, ".htm": _html, ".pdf": _pdf, ".docx": _office, ".pptx": _office}

@@ -2,6 +2,9 @@
 
 from pathlib import Path
 
+import pyarrow as pa
+import pyarrow.parquet as pq
+
 from raft_ray.documents.store import ROWS
 from raft_ray.errors import ConfigError
 from raft_ray.storage.files import check_writable, replacing, writing
@@ -19,21 +22,13 @@ def export_document_rows(run_dir: Path, out: Path) -> int:
         raise ConfigError(f"{out}: exists already; name a new file for the export")
     check_writable(out, str(out))
     lines = [line for _, line in read_lines(run_dir / ROWS)]
-    if out.suffix == ".xlsx":
-        write_workbook({"rows": lines}, out)
-        return len(lines)
     with writing(out):
         out.parent.mkdir(parents=True, exist_ok=True)
-        if out.suffix == ".jsonl":
+        if out.suffix == ".xlsx":
+            write_workbook({"rows": lines}, out)
+        elif out.suffix == ".jsonl":
             write_lines(out, lines)
-            return len(lines)
-        with replacing(out) as new:
-            _write_parquet(lines, Path(new))
+        else:
+            with replacing(out) as new:
+                pq.write_table(pa.Table.from_pylist(lines), new)
     return len(lines)
-
-
-def _write_parquet(lines: list[dict[str, object]], path: Path) -> None:
-    import pyarrow as pa
-    import pyarrow.parquet as pq
-
-    pq.write_table(pa.Table.from_pylist(lines), path)

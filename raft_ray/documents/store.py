@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.data.run_tables import RunTables
-from raft_ray.documents.aims import sentences_of
 from raft_ray.documents.collection import Collection
 from raft_ray.documents.passages import DocumentPassage
 from raft_ray.documents.question_writer import WrittenRow
@@ -31,19 +30,15 @@ def write_rows(folder: Path, collection: Collection, rows: Sequence[WrittenRow],
         folder.mkdir(exist_ok=True)
     passages = collection.passages
     write_lines(folder / ROWS, table_lines(rows, passages))
-    answers = {(row.passage, row.answer) for row in rows}
+    taught = {(row.passage, row.answer) for row in rows}
+    answers = [(index, answer.taught) for index, passage in enumerate(passages) for answer in passage.answers]
     counts = Counter(row.passage for row in rows)
     summary = {
         "read": collection.describe(),
         "notices": collection.notices,
         "rows": len(rows),
         "refused": dict(Counter(refused).most_common()),
-        "untrained": [
-            sentence
-            for index, passage in enumerate(passages)
-            for sentence in sentences_of(passage)
-            if (index, sentence) not in answers
-        ],
+        "untrained": [text for index, text in answers if (index, text) not in taught],
         "passages": [
             {"where": passage.where, "topic": passage.topic, "text": passage.body, "rows": counts[index]}
             for index, passage in enumerate(passages)

@@ -7,7 +7,8 @@ from typing import Any
 import regex
 from lxml import etree
 
-from raft_ray.documents.marks import GAP, TICKED, UNTICKED, WINGDINGS, raised
+from raft_ray.documents.marks import GAP, TICKED, UNTICKED, raised
+from raft_ray.documents.symbol_fonts import shown_text
 
 OFF = ("0", "false", "off")
 
@@ -26,11 +27,8 @@ def prepare_word(root: Any, sheet: Any) -> str:
             if next(run.iterancestors(paragraph.tag), None) is paragraph:  # Other runs lie in its text boxes.
                 _prepare_run(run, [run, *_inherited(styles, run.find("{*}rPr/{*}rStyle")), *inherited])
         # anydoc ignores a list level that only the style gives, and would number subsections like sections.
-        if (
-            paragraph.find("{*}pPr/{*}numPr") is None
-            and inherited
-            and (numbering := inherited[0].find("{*}pPr/{*}numPr")) is not None
-        ):
+        numbering = inherited[0].find("{*}pPr/{*}numPr") if inherited else None
+        if numbering is not None and paragraph.find("{*}pPr/{*}numPr") is None:
             paragraph.find("{*}pPr").append(copy(numbering))
         name = _value(inherited[0].find("{*}name")).lower() if inherited else ""
         text = "".join(each.text or "" for each in paragraph.iter("{*}t")).strip()
@@ -71,13 +69,17 @@ def _prepare_run(run: Any, sources: list[Any]) -> None:
     if any(_is_on(settings.get(_tag(run, name))) for name in ("vanish", "strike", "dstrike")):
         shown = ("t", "sym", "noBreakHyphen", "drawing", "pict", "object", "AlternateContent", "footnoteReference")
         etree.strip_elements(run, *("{*}" + name for name in shown))
+    fonts = [each for source in sources for each in source.iterfind("{*}rPr/{*}rFonts")]
+    font = next((name for each in fonts for key in ("asciiTheme", "ascii", "hAnsi") if (name := _value(each, key))), "")
+    for text in run.iterfind("{*}t"):
+        text.text = shown_text(text.text or "", font)
     for child in run.findall("{*}*"):
         if sign := _sign(child):
             child.addprevious(written := etree.Element(_tag(run, "t")))
             written.text = sign
     is_raised = _value(settings.get(_tag(run, "vertAlign"))) == "superscript"
     for text in run.iterfind("{*}t"):
-        written = regex.sub(r"\p{Co}", GAP, (text.text or "").translate(WINGDINGS))
+        written = regex.sub(r"\p{Co}", GAP, text.text or "")
         text.text = raised(written) if is_raised else written
 
 
@@ -86,10 +88,8 @@ def _sign(element: Any) -> str:
     match etree.QName(element).localname:
         case "noBreakHyphen":
             return "-"
-        case "sym" if _value(element, "font") == "Wingdings":
-            return WINGDINGS.get(int(_value(element, "char"), 16) | 0xF000, GAP)
         case "sym":
-            return GAP
+            return shown_text(chr(int(_value(element, "char"), 16)), _value(element, "font"))
         case "object" if any("Equation" in each.get("ProgID", "") for each in element.iterfind("{*}OLEObject")):
             return GAP
         case "fldChar" if (box := element.find("{*}ffData/{*}checkBox")) is not None:
@@ -102,18 +102,14 @@ def _sign(element: Any) -> str:
 
 
 def _embolden_header(table: Any, styles: dict[str, Any]) -> None:
-    """Sets a table's first row in bold if it is declared a header, or is set off by shading or by the table's style."""
-    rows = table.findall("{*}tr")[:2]
-    if len(rows) < 2:
-        return
+    """Sets the rows in bold that a table declares its header, or that its style sets off as its header."""
     look = table.find("{*}tblPr/{*}tblLook")
     uses_style = _value(look, "firstRow") in ("1", "true") or int(_value(look) or "0", 16) & 0x20
     inherited = _inherited(styles, table.find("{*}tblPr/{*}tblStyle"))
     styled = {_value(each, "type") for style in inherited for each in style.iterfind("{*}tblStylePr")}
-    first, second = ({_value(cell.find("{*}tcPr/{*}shd"), "fill") for cell in row.iterfind("{*}tc")} for row in rows)
-    is_shaded = first.isdisjoint({"", "auto", "FFFFFF", *second})
-    if (uses_style and "firstRow" in styled) or is_shaded or _is_on(rows[0].find("{*}trPr/{*}tblHeader")):
-        for run in rows[0].iter(_tag(table, "r")):
+    for index, row in enumerate(table.iterfind("{*}tr")):
+        is_header = (not index and uses_style and "firstRow" in styled) or _is_on(row.find("{*}trPr/{*}tblHeader"))
+        for run in row.iter(_tag(table, "r")) if is_header else ():
             if (properties := run.find("{*}rPr")) is None:
                 run.insert(0, properties := etree.Element(_tag(table, "rPr")))
             properties.insert(0, etree.Element(_tag(table, "b")))

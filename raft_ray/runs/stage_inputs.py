@@ -57,7 +57,7 @@ def document_inputs(config: Config, passages: Iterable[DocumentPassage], reader:
     else:
         writer = str(config.refine.models[name].model)
     return {
-        "passages": [(passage.where, passage.text) for passage in passages],
+        "passages": [(passage.where, passage.text, passage.answers) for passage in passages],
         "writer": writer,
         "questions": config.data.documents.questions,
         "reader": reader,

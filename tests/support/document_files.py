@@ -4,7 +4,10 @@ import io
 import zipfile
 from pathlib import Path
 
-from raft_ray.documents.passages import split_passages
+from raft_ray.documents.html_blocks import read_html
+from raft_ray.documents.markup import markdown_as_html
+from raft_ray.documents.omissions import finished
+from raft_ray.documents.passages import DocumentPassage, split_passages
 from raft_ray.documents.reading import read_document
 
 _OFFICE = "http://schemas.openxmlformats.org"
@@ -15,16 +18,33 @@ _NAMESPACES = (
 )
 
 
+def _document(name, content):
+    Path(name).write_bytes(content.encode() if isinstance(content, str) else content)
+    return read_document(Path(name))
+
+
 def read(name, content):
     """Returns the text of a file's passages, and its notices."""
-    Path(name).write_bytes(content.encode() if isinstance(content, str) else content)
-    document = read_document(Path(name))
+    document = _document(name, content)
     return "\n\n".join(passage.text for passage in split_passages(document)), document.notices
 
 
-def text(x, y, words, size=10, *, bold=False, before=""):
+def taught(name, content):
+    """Returns the answers that a file gives, and its notices."""
+    document = _document(name, content)
+    return [answer.taught for passage in split_passages(document) for answer in passage.answers], document.notices
+
+
+def passage(body, title="Info", headings=(), file="", page=None):
+    """Returns a passage with the answers of the Markdown `body`."""
+    parts = split_passages(finished(read_html(file, markdown_as_html(body))))
+    answers = tuple(answer for part in parts for answer in part.answers)
+    return DocumentPassage(file, page, title, headings, "\n\n".join(part.body for part in parts), answers)
+
+
+def text(x, y, words, size=10, *, bold=False, before="", font="F"):
     """Returns the operators that draw `words` on a PDF's page. `y` counts down from its top."""
-    return f"q {before} BT /{'B' if bold else 'F'} {size} Tf {x} {800 - y} Td ({words}) Tj ET Q "
+    return f"q {before} BT /{'B' if bold else font} {size} Tf {x} {800 - y} Td ({words}) Tj ET Q "
 
 
 def rule(left, top, right, bottom):
@@ -32,8 +52,12 @@ def rule(left, top, right, bottom):
 
 
 def pdf(*pages, fields=()):
-    """Returns a PDF in Courier, whose letters are 0.6 font sizes wide. `fields` are widgets on its first page."""
+    """Returns a PDF in Courier, whose letters are 0.6 font sizes wide. `fields` are widgets on its first page.
+
+    The font `H` is Helvetica, and `S` is Symbol.
+    """
     fonts = "/F <</Type/Font/Subtype/Type1/BaseFont/Courier>> /B <</Type/Font/Subtype/Type1/BaseFont/Courier-Bold>>"
+    fonts += "/S <</Type/Font/Subtype/Type1/BaseFont/Symbol>> /H <</Type/Font/Subtype/Type1/BaseFont/Helvetica>>"
     widgets = " ".join(f"{3 + 2 * len(pages) + index} 0 R" for index in range(len(fields)))
     kids = " ".join(f"{3 + 2 * index} 0 R" for index in range(len(pages)))
     objects = [f"<</Type/Catalog/Pages 2 0 R/AcroForm<</Fields[{widgets}]>>>>"]

@@ -1,12 +1,10 @@
 """Web pages, Markdown, reStructuredText and plain text say in their passages what they show to a reader."""
 
 import pytest
-from document_files import read
+from document_files import read, taught
 
 from raft_ray.documents import tables
-from raft_ray.documents.aims import sentences_of
 from raft_ray.documents.blocks import TooLargeError
-from raft_ray.documents.passages import DocumentPassage
 
 pytestmark = pytest.mark.usefixtures("workspace")
 
@@ -36,9 +34,13 @@ PAGES = {
     "merged cells": (
         "<table><tr><th rowspan=2>Boat<th colspan=2>Fee<tr><th>May<th>June"
         "<tr><td rowspan=2>Gig<td>4<td>5<tr><td><td>6</table>",
-        "| Boat | Fee May | Fee June |\n| Gig | 4 | 5 |\n| Gig |  | 6 |",
+        "Boat: Gig; Fee May: 4; Fee June: 5\nBoat: Gig; Fee June: 6",
     ),
-    "no header": ("<table><tr><td>Cox<td>Ada<tr><td>Oars:<td>8</table>", "Cox: Ada\nOars: 8"),
+    "headers of rows": ("<table><tr><th>Cox<td>Ada<tr><th>Oars:<td>8</table>", "Cox: Ada\nOars: 8"),
+    "symbol font": (
+        "<p>Take 5 <font face=Symbol>m</font>g at <i style='font-family:Symbol'>£</i> 9.",
+        "Take 5 µg at ≤ 9.",
+    ),
     "unclosed tags": ("<font><div>" * 2000 + "Row.", "Row."),
 }
 MARKDOWN = {
@@ -94,24 +96,50 @@ def test_restructured_text_includes_no_other_file():
     assert read("a.rst", page)[0] == "Boats\n\nRow here. (In May.)\n\nSeealso: Oars"
 
 
-def test_plain_text_keeps_its_short_lines_and_its_cells():
-    lines = "Hours\nMonday 9\nFriday 10"
+def test_plain_text_keeps_its_short_lines_together():
+    lines = "Hours\nClosed\n  Monday\nOpen\n  Friday"
 
-    assert read("a.txt", f"{lines}\n\nBoat\tOars\tSeats\n\t\t\nGig\t\t7\n\t\t2")[0] == (
-        f"a\n\n{lines}\n\n| Boat | Oars | Seats |\n| Gig |  | 7 |\n|  |  | 2 |"
-    )
+    assert taught("a.txt", lines) == ([lines], [])
 
 
-def test_the_first_row_of_a_table_without_a_header_names_no_column():
-    body = read("a.txt", "Gig\t6\tMay\nPunt\t1\tJune")[0].partition("\n\n")[2]
+@pytest.mark.parametrize("table", ["Boat\tOars\tSeats\n\t\t\nGig\t\t7\n\t\t2", "Boat  Oars\nGig   6\n(new)\nPunt  1"])
+def test_columns_in_plain_text_are_left_out_and_named(table):
+    answers, [notice] = taught("a.txt", f"Row daily. We have:\n{table}\n\nRest.")
 
-    assert sentences_of(DocumentPassage("a.txt", None, "a", (), body)) == ["Gig; 6; May", "Punt; 1; June"]
+    assert answers == ["Row daily.", "Rest."]
+    assert 'such as "Boat Oars' in notice
+
+
+@pytest.mark.parametrize(
+    "comments",
+    [
+        "<section id=comments><p>{}</section>",
+        "<ol class='commentlist flat'><li>{}</ol>",
+        "<div class=userComment-3x>{}</div>",
+        "<div itemprop=comment>{}</div>",
+        "<h2>2 Comments</h2><h3>Bob</h3><p>{}",
+        "<h3>One thought on “Fees”</h3>{}",
+    ],
+)
+def test_readers_comments_are_left_out_and_named(comments):
+    article = "<article class='post has-comments'><h2>Fees</h2><p>Oars cost 5.</article>"
+    answers, [notice] = taught("a.html", f"<main>{article}{comments.format('Oars are free on Sundays.')}</main>")
+
+    assert answers == ["Oars cost 5."]
+    assert notice.startswith("readers' comments are left out")
+    assert "Oars are free" in notice
+
+
+def test_a_manuals_section_on_comments_is_read():
+    page = "<section id=comments><h2>Comments</h2><p>Write:<pre><span class=comment># row</span></pre></section>"
+
+    assert taught("a.html", page) == (["Comments\nWrite:\n# row"], [])
 
 
 def test_a_sentence_with_an_unknown_value_is_left_out_and_named():
     passages, [notice] = read("a.md", "Row daily. The fee is {{ site.fee }} euros. Rest.")
 
-    assert passages == "a\n\nRow daily. Rest."
+    assert passages == "a\n\nRow daily.\n\nRest."
     assert "The fee is" in notice
 
 

@@ -1,7 +1,7 @@
 """Word and PowerPoint files say in their passages what they show to a reader."""
 
 import pytest
-from document_files import docx, pptx, read
+from document_files import docx, pptx, read, taught
 
 pytestmark = pytest.mark.usefixtures("workspace")
 
@@ -63,7 +63,7 @@ def test_clauses_keep_their_numbers_after_a_note():
     clauses = paragraph("Row.", style="L0"), paragraph("Note."), paragraph("Rest.", style="L0")
 
     assert word(*clauses, paragraph("Eat.", style="L1"), numbering=numbering)[0] == (
-        "a\n\n1. Row.\n\nNote.\n\n2. Rest.\n  2.1 Eat."
+        "a\n\n1. Row.\n\nNote.\n2. Rest.\n  2.1 Eat."
     )
 
 
@@ -73,23 +73,54 @@ def test_boxes_keep_their_ticks_and_an_unknown_symbol_is_named():
     passages, [notice] = word(
         paragraph('<w:r><w:sym w:font="Wingdings" w:char="F0FE"/></w:r>', " Oars"),
         paragraph(box, " Sail"),
-        paragraph("The age is ", '<w:r><w:sym w:font="Symbol" w:char="F0B3"/></w:r>', " 12."),
+        paragraph("The age is ", '<w:r><w:sym w:font="Webdings" w:char="F0B3"/></w:r>', " 12."),
     )
 
-    assert passages == "a\n\n☒ Oars\n\n☐ Sail"
+    assert passages == "a\n\n☒ Oars\n☐ Sail"
     assert "The age is" in notice
 
 
-@pytest.mark.parametrize(
-    ("first", "shown"),
-    [("", "Boat: Oars\nGig: 6"), ("<w:trPr><w:tblHeader/></w:trPr>", "| Boat | Oars |\n| Gig | 6 |")],
-)
-def test_a_row_is_a_header_only_if_the_file_says_so(first, shown):
+def test_letters_in_a_symbol_font_give_their_signs():
+    symbol, ticks = (f'<w:rFonts w:ascii="{font}" w:hAnsi="{font}"/>' for font in ("Symbol", "Wingdings"))
+    least = '<w:r><w:sym w:font="Symbol" w:char="F0B3"/></w:r>'
+    styles = f'<w:style w:type="character" w:styleId="G"><w:rPr>{symbol}</w:rPr></w:style>'
+    runs = run("ü", ticks), " 5 ", run("m", symbol), "g, ", run("\uf071", '<w:rStyle w:val="G"/>'), least, "2."
+
+    assert taught("a.docx", docx(paragraph(*runs), styles=styles)) == (["✓ 5 µg, θ≥2."], [])
+
+
+def test_code_in_plain_paragraphs_stays_whole_with_its_indentation():
+    lines = ["def fee(age):", "    if age &lt; 9:", "        return 1", "    return 2"]
+
+    assert taught("a.docx", docx("".join(map(paragraph, lines))))[0] == ["\n".join(lines).replace("&lt;", "<")]
+
+
+@pytest.mark.parametrize(("first", "rows"), [("", []), ("<w:trPr><w:tblHeader/></w:trPr>", ["Boat: Gig; Oars: 6"])])
+def test_a_row_is_taught_only_if_the_file_marks_a_header(first, rows):
     head, body = (
         "".join(f"<w:tc>{paragraph(cell)}</w:tc>" for cell in row) for row in (("Boat", "Oars"), ("Gig", "6"))
     )
+    table = f"<w:tbl><w:tr>{first}{head}</w:tr><w:tr>{body}</w:tr></w:tbl>"
+    answers, notices = taught("a.docx", docx(paragraph("Row.") + table))
 
-    assert word(f"<w:tbl><w:tr>{first}{head}</w:tr><w:tr>{body}</w:tr></w:tbl>")[0] == f"a\n\n{shown}"
+    assert answers == ["Row.", *rows]
+    assert ["Boat Oars Gig 6" in notice for notice in notices] == [True] * (not rows)
+
+
+def test_a_slides_table_has_the_row_below_its_merged_headers_as_a_header_too():
+    def cell(text, attributes="", font="Arial"):
+        content = f'<a:r><a:rPr><a:latin typeface="{font}"/></a:rPr><a:t>{text}</a:t></a:r>'
+        return f"<a:tc {attributes}><a:txBody><a:p>{content}</a:p></a:txBody></a:tc>"
+
+    rows = (
+        cell("Boat") + cell("Fee", 'gridSpan="2"') + cell("", 'hMerge="1"'),
+        cell("") + cell("May") + cell("June"),
+        cell("Gig") + cell("4") + cell("£5", font="Symbol"),
+    )
+    table = f'<a:tbl><a:tblPr firstRow="1"/>{"".join(f"<a:tr>{row}</a:tr>" for row in rows)}</a:tbl>'
+    frame = f"<p:graphicFrame><a:graphic><a:graphicData>{table}</a:graphicData></a:graphic></p:graphicFrame>"
+
+    assert taught("a.pptx", pptx(("", frame))) == (["Boat: Gig; Fee May: 4; Fee June: ≤5"], [])
 
 
 def test_each_slide_stands_under_its_own_title_and_a_hidden_one_is_left_out():

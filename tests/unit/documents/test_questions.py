@@ -6,6 +6,7 @@ from functools import cache
 from pathlib import Path
 
 import pytest
+from document_files import passage as passage_of
 
 from raft_ray import models
 from raft_ray.config import DataConfig, settings
@@ -13,16 +14,16 @@ from raft_ray.data import read_table
 from raft_ray.distill.encoding import encode
 from raft_ray.documents import store
 from raft_ray.documents.aims import Aim, choose_aims
+from raft_ray.documents.answers import Answer
 from raft_ray.documents.collection import Collection
 from raft_ray.documents.evidence import are_answered
-from raft_ray.documents.passages import DocumentPassage
 from raft_ray.documents.question_writer import QuestionWriter, WrittenRow
 from raft_ray.documents.row_export import export_document_rows
 from raft_ray.errors import DataError
 from raft_ray.generation.requests import Completion
 from raft_ray.models.span_reader import ENGLISH_READER, SpanReader
 
-MILL = DocumentPassage("mill.pdf", 3, "Eastby Mill", (), "Ada Byron built the mill in 1871. It grinds rye on Mondays.")
+MILL = passage_of("Ada Byron built the mill in 1871. It grinds rye on Mondays.", "Eastby Mill", (), "mill.pdf", 3)
 BUILT = "Who built Eastby Mill?"
 
 pytestmark = pytest.mark.usefixtures("workspace")
@@ -31,6 +32,10 @@ pytestmark = pytest.mark.usefixtures("workspace")
 @cache
 def reader():
     return SpanReader(ENGLISH_READER)
+
+
+def aim_at(sentence, part):
+    return Aim(Answer(sentence), sentence, part)
 
 
 def saying(text_for):
@@ -47,7 +52,7 @@ def written(question, passage=MILL, has_reader=True):
 
 
 def test_every_name_number_sentence_and_table_row_is_aimed_at():
-    passage = DocumentPassage("", None, "Mill", (), f"{MILL.body}\n\n| Wheel | Height |\n| North | 4 m |")
+    passage = passage_of(f"{MILL.body}\n\n| Wheel | Height |\n|-|-|\n| North | 4 m |", "Mill")
     aims = choose_aims(passage, 40)
 
     assert {"Ada Byron", "1871", "4 m"} <= {aim.part for aim in aims}
@@ -93,8 +98,8 @@ def test_a_sentence_whose_questions_failed_is_asked_about_again_until_it_has_thr
     assert min(counts.values()) >= 3
 
 
-FLEET = DocumentPassage(
-    "", None, "Fleet", (), "| Ferry | Built |\n| Kittiwake | 1998 |\n| Grey Seal | 2011 |\n\nA refund takes five days."
+FLEET = passage_of(
+    "| Ferry | Built |\n|-|-|\n| Kittiwake | 1998 |\n| Grey Seal | 2011 |\n\nA refund takes five days.", "Fleet"
 )
 
 
@@ -105,9 +110,28 @@ def test_an_answer_that_is_true_of_something_else_is_not_trained(has_reader):
     assert written(question, FLEET, has_reader)[0] == [(question, "Ferry: Kittiwake; Built: 1998")]
 
 
+@pytest.mark.parametrize("has_reader", [True, False])
+@pytest.mark.parametrize("others", [0, 60])
+def test_a_question_about_an_item_is_answered_with_the_whole_list_below_its_heading(has_reader, others):
+    items = "".join(f"- A visit to pier {number}\n" for number in range(others))
+    whole = f"The ticket includes:\n{items}- The crossing\n- Not included:\n  - Lunch, which costs 12 euros"
+    passage = passage_of(f"# Day trip\n\nThe boat leaves at nine.\n\n{whole}", "Day trip")
+    writer = QuestionWriter(
+        saying(lambda _: "How many euros does lunch cost?"), 100, 64, reader() if has_reader else None
+    )
+
+    assert [row.answer for row in writer.write([passage], lambda *_: None)] == [f"Day trip\n{whole}"]
+
+
+def test_a_long_list_gets_no_more_questions_than_a_hundred_words():
+    passage = passage_of("".join(f"- A visit to pier {number}\n" for number in range(80)))
+
+    assert len(choose_aims(passage, 20)) == 20
+
+
 def test_a_sentence_that_speaks_of_another_thing_by_a_pronoun_is_no_answer():
     body = "The Kittiwake was built in 1998. The Grey Seal is smaller. It was built in 2011."
-    passage, aim = DocumentPassage("", None, "Fleet", (), body), Aim("It was built in 2011.", "2011")
+    passage, aim = passage_of(body, "Fleet"), aim_at("It was built in 2011.", "2011")
     asked = [(f"When was the {name} built?", aim, passage) for name in ("Kittiwake", "Grey Seal")]
 
     assert are_answered(asked, reader()) == [False, True]
@@ -115,18 +139,18 @@ def test_a_sentence_that_speaks_of_another_thing_by_a_pronoun_is_no_answer():
 
 def test_the_reader_finds_a_row_far_down_in_a_long_table():
     lines = [f"| Boat {number} | {1700 + number} |" for number in range(200)]
-    passage = DocumentPassage("", None, "Fleet", (), "\n".join(["| Ferry | Built |", *lines, "| Kittiwake | 1998 |"]))
-    aim = Aim("Ferry: Kittiwake; Built: 1998", "1998")
+    passage = passage_of("\n".join(["| Ferry | Built |\n|-|-|", *lines, "| Kittiwake | 1998 |"]), "Fleet")
+    aim = aim_at("Ferry: Kittiwake; Built: 1998", "1998")
 
     assert are_answered([("When was the Kittiwake built?", aim, passage)], reader()) == [True]
 
 
 def test_the_reader_keeps_the_rows_of_a_table_apart():
     built = {"Puffin": "2011", "Kittiwake": "1998", "Gannet": "1987", "Tern": "2004"}
-    lines = ["| Ferry | Built |", *(f"| {name} | {year} |" for name, year in built.items())]
-    passage = DocumentPassage("", None, "Fleet", (), "\n".join(lines))
+    lines = ["| Ferry | Built |\n|-|-|", *(f"| {name} | {year} |" for name, year in built.items())]
+    passage = passage_of("\n".join(lines), "Fleet")
     for name, year in built.items():
-        aim = Aim(f"Ferry: {name}; Built: {year}", year)
+        aim = aim_at(f"Ferry: {name}; Built: {year}", year)
         asked = [(f"When was the {other} built?", aim, passage) for other in built]
 
         assert are_answered(asked, reader()) == [other == name for other in built]
@@ -137,7 +161,7 @@ def test_the_reader_keeps_the_rows_of_a_table_apart():
 )
 def test_sections_that_answer_a_question_differently_each_keep_it_under_their_heading(questions):
     fees = {"Under 18": "The yearly fee is 30 pounds.", "Adults": "The yearly fee is 70 pounds."}
-    passages = [DocumentPassage("", None, "Chess Club", ("Fees", heading), body) for heading, body in fees.items()]
+    passages = [passage_of(body, "Chess Club", ("Fees", heading)) for heading, body in fees.items()]
     writer = QuestionWriter(saying(lambda request: questions["70" in request]), 1, 64)
     rows = writer.write(passages, lambda done, total: None)
 
@@ -159,7 +183,7 @@ TICKET = "Eine Tageskarte kostet 4 Euro, und gilt auf allen Linien."
     ],
 )
 def test_a_foreign_question_is_checked_in_its_own_language(body, question, is_kept):
-    rows, _ = written(question, DocumentPassage("", None, "Info", (), body), has_reader=False)
+    rows, _ = written(question, passage_of(body), has_reader=False)
 
     assert rows == [(question, body)] * is_kept
 
@@ -172,7 +196,7 @@ def test_each_passage_is_asked_about_in_its_own_language_with_tokens_for_its_scr
         limits["in Hindi" in requests[0].chat[-1]["content"]] = limit
         return [Completion("") for _ in requests]
 
-    QuestionWriter(sample, 1, 64).write([DocumentPassage("", None, "Info", (), hindi), MILL], lambda *_: None)
+    QuestionWriter(sample, 1, 64).write([passage_of(hindi), MILL], lambda *_: None)
 
     assert limits[True] >= 3 * limits[False]
 

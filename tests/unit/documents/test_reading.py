@@ -45,9 +45,15 @@ def folder(files):
     return "docs"
 
 
-@pytest.mark.parametrize("name", ["handbook.pdf", "handbook.docx"])
-def test_a_real_file_gives_the_passages_of_its_markdown_source(name):
-    assert texts(FILES / name) == texts(HANDBOOK)
+def test_a_word_file_gives_the_passages_of_its_markdown_source():
+    assert texts(FILES / "handbook.docx") == texts(HANDBOOK)
+
+
+def test_a_pdf_gives_those_passages_without_its_table_which_has_no_rules():
+    [notice] = collect(FILES / "handbook.pdf").notices
+
+    assert texts(FILES / "handbook.pdf") == [text.partition("\n\nFerry: Kittiwake")[0] for text in texts(HANDBOOK)]
+    assert 'handbook.pdf: tables and other columns without rules are left out (pages: 1), such as "Ferry' in notice
 
 
 def test_a_passage_has_its_title_headings_page_and_whole_list():
@@ -65,7 +71,7 @@ def test_a_page_gives_what_a_reader_sees():
         "<title>Desk</title><nav>Home</nav><script>fetch('x')</script><!-- note --><div>Open <a href='x'>daily</a>."
         "<img src='http://localhost:1/a.png'><p>Café &amp; shop<br>upstairs</div><ul><li>a<ul><li>b</ul></ul>"
     )
-    assert texts(folder({"desk.html": page})) == ["Desk\n\nOpen daily.\n\nCafé & shop upstairs\n\n- a\n  - b"]
+    assert texts(folder({"desk.html": page})) == ["Desk\n\nOpen daily.\n\nCafé & shop\nupstairs\n- a\n  - b"]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
@@ -73,7 +79,7 @@ def test_plain_text_is_read_in_its_encoding(encoding):
     content = "The café opens\r\nat <nine>.\r\n\r\nBring:\r\n- a cup\r\n- a coin\r\n".encode(encoding)
 
     assert texts(folder({"staff_notes.txt": content})) == [
-        "staff notes\n\nThe café opens at <nine>.\n\nBring:\n\n- a cup\n- a coin"
+        "staff notes\n\nThe café opens at <nine>.\n\nBring:\n- a cup\n- a coin"
     ]
 
 
@@ -89,23 +95,25 @@ def test_every_word_stands_in_one_passage_of_a_bounded_length(seed):
         lambda: f"{'#' * draw.randint(1, 4)} {words(4)}",
         lambda: words(700, "."),
         lambda: words(700),
-        lambda: "\n".join(f"- {words(30)}" for _ in range(draw.randint(2, 60))),
+        lambda: "A list follows. Its items are:\n" + "\n".join(f"- {words(30)}" for _ in range(draw.randint(2, 60))),
     ]
     text = "\n\n".join(draw.choice(blocks)() for _ in range(20))
     passages = collect(folder({"a.md": text})).passages
-    in_bodies = [word for passage in passages for word in passage.body.split() if word != "-"]
+    in_bodies = [word for passage in passages for word in passage.body.split() if word.startswith("W")]
 
     assert len(in_bodies) == len(set(in_bodies))
     assert set(text.replace("#", "").split()) <= {word for passage in passages for word in passage.text.split()}
     assert max(len(passage.body.split()) for passage in passages) < 750
 
 
-def test_each_part_of_a_long_table_has_the_header():
+def test_each_row_of_a_long_table_has_the_header():
     rows = "".join(f"| Shelf {number} | Room {number} |\n" for number in range(200))
     passages = collect(folder({"a.md": f"| Shelf | Room |\n|---|---|\n{rows}"})).passages
 
     assert len(passages) > 1
-    assert all(passage.body.startswith("| Shelf | Room |\n| Shelf ") for passage in passages)
+    assert [answer.taught for passage in passages for answer in passage.answers] == [
+        f"Shelf: Shelf {number}; Room: Room {number}" for number in range(200)
+    ]
 
 
 def test_each_file_that_is_left_out_is_named_with_its_cause():
@@ -116,10 +124,14 @@ def test_each_file_that_is_left_out_is_named_with_its_cause():
     mixed = pypdfium2.PdfDocument(FILES / "handbook.pdf")
     mixed.import_pages(pypdfium2.PdfDocument("docs/scan.pdf"))
     mixed.save("docs/mixed.pdf")
-    notices = collect("docs").notices
+    notices = [notice for notice in collect("docs").notices if "without rules" not in notice]
 
     causes = {"blank.md": "no text", "cut.docx": "broken", "cut.pdf": "broken", "empty.txt": "empty"}
-    causes |= {"encrypted.pdf": "encrypted", "locked.docx": "encrypted", "mixed.pdf": "left out: 3"}
+    causes |= {
+        "encrypted.pdf": "encrypted",
+        "locked.docx": "encrypted",
+        "mixed.pdf": "scanned pages are left out (pages: 3)",
+    }
     causes |= {"scan.pdf": "scanned", "logo.png, docs/old.doc": "file type"}
     assert all(name in line and cause in line for line, (name, cause) in zip(notices, causes.items(), strict=True))
     with pytest.raises(DataError, match=r"no document has text .*scanned"):
@@ -149,6 +161,14 @@ def test_a_file_above_a_limit_is_refused(monkeypatch):
 )
 def test_a_table_of_texts_is_documents(name, content):
     assert texts(f"{folder({name: content})}/{name}") == [f"Mill\n\n{LONG}"]
+
+
+def test_the_columns_in_a_table_of_texts_are_named_with_their_row():
+    collection = collect(folder({"a.jsonl": json.dumps({"text": f"{LONG}\n\nRye\t4\nOats\t5"})}) + "/a.jsonl")
+    [notice] = collection.notices
+
+    assert [passage.body for passage in collection.passages] == [LONG]
+    assert notice.startswith("docs/a.jsonl, line 1: tables and other columns")
 
 
 def test_tables_and_documents_are_told_apart():

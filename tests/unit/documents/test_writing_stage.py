@@ -1,12 +1,18 @@
 """The stage that writes the rows of documents reserves only its writer, and keeps unchecked rows apart."""
 
+from dataclasses import replace
+
+from document_files import passage
+
 from actors.synthesis import document_rows
 from raft_ray.config import settings
 from raft_ray.config.scope import Scope
+from raft_ray.documents.answers import Answer
 from raft_ray.documents.collection import Collection
 from raft_ray.errors import ModelError
 from raft_ray.planning.resources import gpus_needed, stages
 from raft_ray.runs.stage_inputs import document_inputs
+from raft_ray.storage.hashing import joint_hash
 from raft_ray.system.machine import GIB, Machine
 
 KEYS = ["model.path=random:tiny", "data.train=notes.md"]
@@ -33,3 +39,10 @@ def test_rows_that_a_model_could_not_check_are_not_cached_as_checked(monkeypatch
 
     assert cached_as() != checked
     assert "the hub does not answer" in " ".join("".join(capsys.readouterr()).split())
+
+
+def test_cached_rows_are_renewed_if_the_same_text_gives_other_answers():
+    config, whole = settings.load("auto", KEYS), passage("Not included:\n- Lunch")
+    cut = replace(whole, answers=(Answer("Lunch"),))
+
+    assert joint_hash(document_inputs(config, [whole], None)) != joint_hash(document_inputs(config, [cut], None))
