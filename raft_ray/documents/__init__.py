@@ -5,7 +5,7 @@
                             markup.py, office.py ──> HTML ── html_content.py ── html_blocks.py
                             pdf_words.py ── pdf_tables.py ── pdf_pages.py ── pdf_blocks.py
                         with tables.py, marks.py, symbol_fonts.py and omissions.py for every format
-    answers.py          a section as sentences, rows, and whole lists, definitions and code
+    excerpts.py         a section as answers: sentences, rows, and whole lists, definitions and code
     passages.py         those answers in passages, which collection.py gathers for a run
     question_writer.py  a model's questions, which aims.py aims and evidence.py checks
     store.py            the files of those rows

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, count, islice
 from typing import NamedTuple
 
-from raft_ray.documents.answers import Answer
 from raft_ray.documents.blocks import COLONS
+from raft_ray.documents.excerpts import DocumentAnswer
 from raft_ray.documents.passages import DocumentPassage
 from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.matching.normalise import count_words
@@ -24,7 +24,7 @@ PIECE_WORDS = (4, 8)
 class Aim(NamedTuple):
     """A part of an answer that a question shall ask for, and the sentence or line in which it stands."""
 
-    answer: Answer
+    answer: DocumentAnswer
     sentence: str
     part: str
 
@@ -36,12 +36,12 @@ def choose_aims(passage: DocumentPassage, per_hundred_words: int) -> list[Aim]:
     return list(islice(endless_aims(passage.answers, passage.title), wanted))
 
 
-def endless_aims(answers: Sequence[Answer], title: str, seed: int = 0) -> Iterator[Aim]:
+def endless_aims(answers: Sequence[DocumentAnswer], title: str, seed: int = 0) -> Iterator[Aim]:
     """Yields aims at `answers` without end. The seed decides how they are cut into pieces."""
     return chain.from_iterable(_round(answers, title, random.Random(f"{seed} {number}")) for number in count())
 
 
-def _round(answers: Sequence[Answer], title: str, draw: random.Random) -> list[Aim]:
+def _round(answers: Sequence[DocumentAnswer], title: str, draw: random.Random) -> list[Aim]:
     """Returns one aim for each name, number and piece. Each sentence has one before any has a second."""
     ranked: list[tuple[int, Aim]] = []
     for answer in answers:

@@ -59,8 +59,8 @@ def _write_signs(page: LexborHTMLParser) -> None:
         named = re.search(r"(?i)(?<![\w-])font-family\s*:([^;,]*)", node.attrs.sget("style"))
         font = named[1] if named else node.attrs.sget("face").partition(",")[0]
         if shown_text("a", font) != "a":
-            for text in [each for each in node.traverse(include_text=True) if each.is_text_node]:
-                text.replace_with(shown_text(text.text(), font))
+            for part in [each for each in node.traverse(include_text=True) if each.is_text_node]:
+                part.replace_with(shown_text(part.text(), font))
     for node in page.css("math"):
         tex = node.css_first("annotation[encoding*=tex]")
         text = node.attrs.sget("alttext") or (tex.text() if tex else "")
@@ -152,7 +152,8 @@ def _indented(label: str, blocks: Iterable[TextBlock]) -> Iterator[str]:
     for block in blocks:
         lines = [GAP] if block.omission else block.text.splitlines()
         if label and lines:
-            yield f"{label} {lines.pop(0)}" if block.kind in (BlockKind.paragraph, BlockKind.heading) else label
+            first = lines.pop(0) if block.kind in (BlockKind.paragraph, BlockKind.heading) else ""
+            yield f"{first.removesuffix(first.lstrip())}{label} {first.lstrip()}".rstrip()
             label = ""
         yield from (f"  {line}" for line in lines)
 
@@ -177,12 +178,9 @@ def _items(node: LexborNode) -> Iterator[str]:
     step = -1 if "reversed" in node.attrs else 1
     number = _number(node, "start", 1 if step > 0 else len(items)) - step
     for item in items:
-        label = ""
-        if item.tag == "li":
-            number = _number(item, "value", number + step)
-            label = _label(number, node.attrs.sget("type")) if node.tag == "ol" else "-"
-            label = item.attrs.sget("data-label") or label
-        yield from _indented(label, _blocks(item))
+        number = _number(item, "value", number + step) if item.tag == "li" else number
+        label = _label(number, node.attrs.sget("type")) if node.tag == "ol" else "-"
+        yield from _indented((item.attrs.sget("data-label") or label) if item.tag == "li" else "", _blocks(item))
 
 
 def _label(number: int, kind: str) -> str:

@@ -74,6 +74,8 @@ def _prepare_slide(root: Any, name: str) -> str:
             text.text = ""
         elif float(properties.get("baseline", "0").rstrip("%")) > 0:
             text.text = raised(text.text or "")
+    for text in root.findall(".//{*}pPr[@lvl]/../{*}r[1]/{*}t"):  # anydoc nests only the lines that have bullets.
+        text.text = INDENT * min(int(text.getparent().getparent()[0].get("lvl", 0)), 8) + (text.text or "")
     shapes, paragraph = root.find(".//{*}spTree"), root.find(".//{*}p")
     if paragraph is None:
         return ""

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from raft_ray.documents.answers import Answer, excerpts, packed
 from raft_ray.documents.blocks import UNTITLED_SLIDE, BlockKind, Document, TextBlock
+from raft_ray.documents.excerpts import DocumentAnswer, excerpts, packed
 
 
 @dataclass(frozen=True)
@@ -17,7 +17,7 @@ class DocumentPassage:
     title: str
     headings: tuple[str, ...]
     body: str
-    answers: tuple[Answer, ...]
+    answers: tuple[DocumentAnswer, ...]
 
     @property
     def topic(self) -> str:
@@ -45,7 +45,8 @@ def split_passages(document: Document) -> list[DocumentPassage]:
     passages = []
     for headings, section in _sections(rest if has_title else document.blocks):
         heading = " > ".join(headings) or stated
-        parts = list(excerpts(section, "" if heading == UNTITLED_SLIDE else heading))
+        found = excerpts(section, "" if heading == UNTITLED_SLIDE else heading)
+        parts = [(page, text, answers) for page, text, answers in found if any(map(str.isalnum, text))]
         for texts in packed([text for _, text, _ in parts]):
             own, parts = parts[: len(texts)], parts[len(texts) :]
             answers = tuple(dict.fromkeys(answer for _, _, answers in own for answer in answers))

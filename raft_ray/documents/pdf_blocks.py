@@ -196,9 +196,9 @@ class _Prose:
 
 def _within_address(before: str, after: str) -> str:
     """Returns what a line's end after a web or mail address stands for: nothing, a space, or a `GAP`."""
-    if regex.match(r"https?:|www\.|\S+@", after) or before.endswith((",", ";", ")")):
+    if regex.search(r"(?<!//)\n(?:https?:|www\.|\S+@)|[,;)]\n", seam := f"{before[-4:]}\n{after}"):
         return " "
-    if regex.search(r"(?://|[@_=&-]|www\.)\n|\.\n\p{Ll}|\n(?:\S*\w[./_=?#]\w|[./@?#]\S)", f"{before[-4:]}\n{after}"):
+    if regex.search(r"(?://|[@_=&-]|www\.)\n|\.\n\p{Ll}|\n(?:\S*\w[./_=?#]\w|[./@?#]\S)", seam):
         return ""
     return GAP if before.endswith("/") and not after[0].isupper() else " "
 

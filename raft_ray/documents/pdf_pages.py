@@ -62,9 +62,8 @@ def read_pages(path: Path) -> list[Page]:
             raise UnreadableError("is encrypted; save a copy without a password") from error
         raise UnreadableError("is a broken PDF; export it again") from error
     kinds = Counter(line.kind for page in pages for line in page.lines)
-    if kinds["code"] > 3 * kinds["paragraph"]:  # A typewritten document is no code.
-        for page in pages:
-            page.lines = [replace(line, kind="paragraph") if line.kind == "code" else line for line in page.lines]
+    for page in pages if kinds["code"] > 3 * kinds["paragraph"] else ():  # A typewritten document is no code.
+        page.lines = [replace(line, kind="paragraph") if line.kind == "code" else line for line in page.lines]
     return pages
 
 

@@ -29,7 +29,7 @@ _NUMBER = regex.compile(r"\W*\d[\d\W]*")
 _MARKER = regex.compile(r"[(\[]?(?:\d{1,3}(?:\.\d+)*|[a-zA-Z]|[ivxIVX]+)[.)\]]?|\W+")
 
 type Lines = list[TextSpan]
-type Pair = tuple[TextSpan, TextSpan]
+type SpanPair = tuple[TextSpan, TextSpan]
 
 
 def with_ruled_tables(words: list[TextSpan], rules: Sequence[Box]) -> list[TextSpan]:
@@ -103,7 +103,7 @@ def unruled_cells(spans: Sequence[TextSpan]) -> set[TextSpan]:
     return found
 
 
-def _side_by_side(line: Lines, order: dict[TextSpan, int]) -> Iterator[Pair]:
+def _side_by_side(line: Lines, order: dict[TextSpan, int]) -> Iterator[SpanPair]:
     """Yields the spans with a wide gap between them, other than an item after its marker or a value after its label."""
     for index, (one, other) in enumerate(pairwise(line)):
         gap = (other.left - one.right) / one.size
@@ -114,7 +114,7 @@ def _side_by_side(line: Lines, order: dict[TextSpan, int]) -> Iterator[Pair]:
             yield one, other
 
 
-def _rows_below(first: Pair, lines: Iterator[tuple[Lines, list[Pair]]]) -> list[Pair]:
+def _rows_below(first: SpanPair, lines: Iterator[tuple[Lines, list[SpanPair]]]) -> list[SpanPair]:
     """Follows a gap down the page until text crosses it, and takes the pairs beside it out of their lines."""
     rows, left, right, y, size = [first], first[0].right, first[1].left, first[0].y, first[0].size
     for line, pairs in lines:
@@ -129,7 +129,7 @@ def _rows_below(first: Pair, lines: Iterator[tuple[Lines, list[Pair]]]) -> list[
     return rows
 
 
-def _are_prose(rows: Sequence[Pair], order: dict[TextSpan, int]) -> bool:
+def _are_prose(rows: Sequence[SpanPair], order: dict[TextSpan, int]) -> bool:
     """Returns whether each side of a gap is a column with long lines. A table is drawn row by row, and prose is not."""
     sides = [side for _, side in sorted((order[span], side) for row in rows for side, span in enumerate(row))]
     long = [span for span in order if span.right - span.left > 10 * span.size and count_words(span.text) > 3]
@@ -138,7 +138,7 @@ def _are_prose(rows: Sequence[Pair], order: dict[TextSpan, int]) -> bool:
     return list(pairwise(sides)).count((0, 1)) < max(3, len(rows) / 8) and any(on_left) and any(on_right)
 
 
-def _with_wrapped_lines(rows: Sequence[Pair], spans: Sequence[TextSpan]) -> set[TextSpan]:
+def _with_wrapped_lines(rows: Sequence[SpanPair], spans: Sequence[TextSpan]) -> set[TextSpan]:
     """Returns the spans from the first row to the last, and the lines by which their cells go on above and below."""
     left, right = min(one.left for one, _ in rows), max(other.right for _, other in rows)
     start, end = max(one.right for one, _ in rows), min(other.left for _, other in rows)

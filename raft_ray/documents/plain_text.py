@@ -52,4 +52,4 @@ def _prose(text: str) -> Iterator[TextBlock]:
         is_wrapped = (is_full or (has_sentences and words[:1].islower())) and not is_field
         parts += [f" {words}" if is_wrapped else f"\n{following}"]
     yield TextBlock(BlockKind.paragraph, re.sub(r"(?<=\S)[^\S\n]+", " ", "".join(parts)).lstrip())
-    yield TextBlock(BlockKind.items, text[start:].rstrip())
+    yield TextBlock(BlockKind.items, "\n".join(map(str.rstrip, text[start:].rstrip().splitlines())))

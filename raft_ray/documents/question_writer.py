@@ -1,4 +1,4 @@
-"""Turns passages into a table: the writer of messages asks for each of their answers (`answers.py`).
+"""Turns passages into a table: the writer of messages asks for each of their answers (`excerpts.py`).
 
     passage ── aims ──> MessageWriter("passage") ──> questions ── evidence ──> rows
                 ▲                                                               │

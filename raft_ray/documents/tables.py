@@ -16,7 +16,7 @@ class Cell:
     """Whether the file declares the cell a header, or sets it in bold."""
 
 
-type Row = list[Cell]
+type CellRow = list[Cell]
 
 
 def table_blocks(grid: Sequence[Sequence[Cell]], page: int | None = None) -> Iterator[TextBlock]:
@@ -45,7 +45,7 @@ def table_blocks(grid: Sequence[Sequence[Cell]], page: int | None = None) -> Ite
     yield from (TextBlock(BlockKind.paragraph, row[0].text, page=page) for row in below)
 
 
-def _lines(rows: list[Row]) -> list[str]:
+def _lines(rows: list[CellRow]) -> list[str]:
     """Returns a line for each row of values, or no line if the header of some value would be a guess."""
     head = _header_rows(rows)
     names = [" ".join(dict.fromkeys(cell.text for cell in column if cell.text)) for column in zip(*head, strict=True)]
@@ -70,7 +70,7 @@ def _lines(rows: list[Row]) -> list[str]:
     return lines
 
 
-def _header_rows(rows: list[Row]) -> list[Row]:
+def _header_rows(rows: list[CellRow]) -> list[CellRow]:
     """Returns the marked first row, and the rows that divide its merged cells into columns."""
     head = rows[:1] if _is_marked(rows[0]) and not all(map(_is_marked, rows)) else []
     for row in rows[1:-1] if head else ():
@@ -87,9 +87,9 @@ def _named(name: str, text: str) -> str:
     return f"{name.rstrip(':： ')}: {text}" if name else text
 
 
-def _is_spanning(row: Row) -> bool:
+def _is_spanning(row: CellRow) -> bool:
     return len(set(row)) == 1
 
 
-def _is_marked(row: Row) -> bool:
+def _is_marked(row: CellRow) -> bool:
     return all(cell.is_header for cell in row if cell.text)

@@ -7,6 +7,7 @@ from typing import Any
 import regex
 from lxml import etree
 
+from raft_ray.documents.blocks import INDENT
 from raft_ray.documents.marks import GAP, TICKED, UNTICKED, raised
 from raft_ray.documents.symbol_fonts import shown_text
 
@@ -32,6 +33,8 @@ def prepare_word(root: Any, sheet: Any) -> str:
             paragraph.find("{*}pPr").append(copy(numbering))
         name = _value(inherited[0].find("{*}name")).lower() if inherited else ""
         text = "".join(each.text or "" for each in paragraph.iter("{*}t")).strip()
+        if text and (level := regex.fullmatch(r"list (?:\w+ )?(\d)", name)):  # Such a style nests by its indentation.
+            paragraph.find(".//{*}t").text = INDENT * 2 * (int(level[1]) - 1) + (paragraph.findtext(".//{*}t") or "")
         is_title = name == "title" and not title and text and paragraph.find(".//{*}footnoteReference") is None
         title = text if is_title else title
         # A deleted or hidden paragraph takes no number.

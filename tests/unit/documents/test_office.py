@@ -89,6 +89,24 @@ def test_letters_in_a_symbol_font_give_their_signs():
     assert taught("a.docx", docx(paragraph(*runs), styles=styles)) == (["✓ 5 µg, θ≥2."], [])
 
 
+def test_an_item_in_a_style_of_the_second_level_stays_below_its_parent():
+    bullet = '<w:lvl w:ilvl="0"><w:numFmt w:val="bullet"/><w:lvlText w:val="•"/></w:lvl>'
+    numbering = f'<w:abstractNum w:abstractNumId="0">{bullet}</w:abstractNum>'
+    numbering += '<w:num w:numId="1"><w:abstractNumId w:val="0"/></w:num>'
+    styles = STYLES + '<w:style w:type="paragraph" w:styleId="B2"><w:name w:val="List Bullet 2"/>'
+    styles += '<w:pPr><w:numPr><w:numId w:val="1"/></w:numPr></w:pPr></w:style>'
+    items = paragraph("Not lent:", style="L0") + paragraph("Sails", style="B2") + paragraph("Oars", style="L0")
+
+    assert taught("a.docx", docx(items, styles=styles, numbering=numbering))[0] == ["- Not lent:\n  - Sails\n- Oars"]
+
+
+def test_the_lines_of_a_slide_keep_their_levels_without_bullets():
+    levels = ((0, "Not lent"), (1, "Sails"), (0, "Oars"))
+    lines = "".join(f'<a:p><a:pPr lvl="{level}"/><a:r><a:t>{text}</a:t></a:r></a:p>' for level, text in levels)
+
+    assert taught("a.pptx", pptx(("", f"<p:sp><p:txBody>{lines}</p:txBody></p:sp>")))[0] == ["Not lent\n Sails\nOars"]
+
+
 def test_code_in_plain_paragraphs_stays_whole_with_its_indentation():
     lines = ["def fee(age):", "    if age &lt; 9:", "        return 1", "    return 2"]
 

@@ -89,7 +89,7 @@ def test_the_numbers_of_lines_are_not_read(left):
 @pytest.mark.parametrize(
     ("end", "start", "space"),
     [
-        ("https://", "boats.example.org", ""),
+        ("https://", "www.example.org", ""),
         ("https://boats.", "example.org", ""),
         ("https://example.org/old-", "boats", ""),
         ("https://example.org/", "boats/gig.html", ""),

@@ -14,9 +14,9 @@ from raft_ray.data import read_table
 from raft_ray.distill.encoding import encode
 from raft_ray.documents import store
 from raft_ray.documents.aims import Aim, choose_aims
-from raft_ray.documents.answers import Answer
 from raft_ray.documents.collection import Collection
 from raft_ray.documents.evidence import are_answered
+from raft_ray.documents.excerpts import DocumentAnswer
 from raft_ray.documents.question_writer import QuestionWriter, WrittenRow
 from raft_ray.documents.row_export import export_document_rows
 from raft_ray.errors import DataError
@@ -35,7 +35,7 @@ def reader():
 
 
 def aim_at(sentence, part):
-    return Aim(Answer(sentence), sentence, part)
+    return Aim(DocumentAnswer(sentence), sentence, part)
 
 
 def saying(text_for):

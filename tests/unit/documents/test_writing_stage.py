@@ -7,8 +7,8 @@ from document_files import passage
 from actors.synthesis import document_rows
 from raft_ray.config import settings
 from raft_ray.config.scope import Scope
-from raft_ray.documents.answers import Answer
 from raft_ray.documents.collection import Collection
+from raft_ray.documents.excerpts import DocumentAnswer
 from raft_ray.errors import ModelError
 from raft_ray.planning.resources import gpus_needed, stages
 from raft_ray.runs.stage_inputs import document_inputs
@@ -43,6 +43,6 @@ def test_rows_that_a_model_could_not_check_are_not_cached_as_checked(monkeypatch
 
 def test_cached_rows_are_renewed_if_the_same_text_gives_other_answers():
     config, whole = settings.load("auto", KEYS), passage("Not included:\n- Lunch")
-    cut = replace(whole, answers=(Answer("Lunch"),))
+    cut = replace(whole, answers=(DocumentAnswer("Lunch"),))
 
     assert joint_hash(document_inputs(config, [whole], None)) != joint_hash(document_inputs(config, [cut], None))

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import regex
 
 from raft_ray.documents.blocks import COLONS, WHOLE_WORDS, BlockKind, TextBlock, text_length
-from raft_ray.matching.sentences import closing_mark, split_sentences
+from raft_ray.matching.sentences import LIST_ITEM, closing_mark, split_sentences
 
 PASSAGE_WORDS = 200
 """A longer paragraph is cut between sentences, and shorter excerpts are joined up to this length."""
@@ -26,7 +26,7 @@ _NO_START = regex.compile(
 """Matches where sentencex may wrongly begin a sentence: at a parenthesis or a digit, or after a title or number."""
 
 
-class Answer(NamedTuple):
+class DocumentAnswer(NamedTuple):
     """A text that questions are aimed at, and the heading below which it is taught if it is no sentence or row."""
 
     text: str
@@ -37,7 +37,7 @@ class Answer(NamedTuple):
         return f"{self.heading}\n{self.text}" if self.heading else self.text
 
 
-type Excerpt = tuple[int | None, str, list[Answer]]
+type Excerpt = tuple[int | None, str, list[DocumentAnswer]]
 """The page, the text and the answers of a part of a section that stays in one passage."""
 
 
@@ -55,7 +55,7 @@ def excerpts(section: Sequence[TextBlock], heading: str) -> Iterator[Excerpt]:
         if block.omission or is_prose:
             count = last.endswith(COLONS) or (block.kind is BlockKind.table and not closing_mark(last))
         if text := _joined(held[: len(held) - count]):
-            yield held[0].page, text, [Answer(text, heading)]
+            yield held[0].page, text, [DocumentAnswer(text, heading)]
         lead, held = _joined(held[len(held) - count :]), [block] * is_held
         if block.text and not (block.omission or is_held):
             yield from _prose(block) if is_prose else _structure(block, lead, heading)
@@ -80,8 +80,8 @@ def _is_held(block: TextBlock, held: Sequence[TextBlock], is_lead_in: bool) -> b
     """Returns whether a paragraph needs its neighbours. A colon governs all single sentences that follow it."""
     length, colons = text_length(block.text), [each.text.endswith(COLONS) for each in held]
     is_single = any(colons) and len(_sentences(block.text)) == 1
-    is_governed = bool(held) and (colons[-1] or block.text[0].islower() or is_single)
-    is_label = length <= LABEL_WORDS and not closing_mark(block.text)
+    is_governed = bool(held) and (colons[-1] or bool(regex.match(r"[\s\p{Ll}]", block.text)) or is_single)
+    is_label = (length <= LABEL_WORDS and not closing_mark(block.text)) or bool(LIST_ITEM.match(block.text))
     return length <= PASSAGE_WORDS and (is_lead_in or is_label or is_governed)
 
 
@@ -95,7 +95,7 @@ def _structure(block: TextBlock, lead: str, heading: str) -> Iterator[Excerpt]:
     has_entries = block.kind in (BlockKind.table, BlockKind.definitions)
     entries = regex.split(r"\n(?=\S)", block.text) if has_entries else [block.text]
     for texts in packed([part for entry in entries for part in _outline_parts(entry)]):
-        answers = [Answer(lead + text, "" if block.kind is BlockKind.table else heading) for text in texts]
+        answers = [DocumentAnswer(lead + text, "" if block.kind is BlockKind.table else heading) for text in texts]
         yield block.page, lead + "\n".join(texts), answers
 
 
@@ -123,7 +123,7 @@ def _prose(block: TextBlock) -> Iterator[Excerpt]:
     for text in _sentences(block.text):
         parts += wrap(text, 2 * WHOLE_WORDS, drop_whitespace=False) if text_length(text) > WHOLE_WORDS else [text]
     for texts in packed(parts):
-        yield block.page, "".join(texts).strip(), [Answer(text.strip()) for text in texts]
+        yield block.page, "".join(texts).strip(), [DocumentAnswer(text.strip()) for text in texts]
 
 
 def packed(texts: Sequence[str]) -> Iterator[list[str]]:

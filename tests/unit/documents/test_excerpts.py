@@ -17,6 +17,8 @@ WHOLE = {
     "two kinds of bullets": ("Banned:\n\n- Dogs\n\n* Fires", ["Club\nBanned:\n- Dogs\n- Fires"]),
     "no bullets": ("**Banned**\n\nDogs\n\nFires\n\nRow. Rest.", ["Club\nBanned\nDogs\nFires", "Row.", "Rest."]),
     "sentences below a colon": ("Do not:\n\nDive.\n\nRun.", ["Club\nDo not:\nDive.\nRun."]),
+    "typed bullets": ("## Never\n\n• Dive.\n\n• Run.", ["Never\n• Dive.\n• Run."]),
+    "no words": ("Row.\n\n=== ~ ===", ["Row."]),
     "code": (f"It gives the fee.\n\n```\n{CODE}\n```", [f"Club\nIt gives the fee.\n{CODE}"]),
     "definitions": (
         "Dogs\n: Banned\n\nFires\n: Allowed.\n: Ask.",
