@@ -156,7 +156,7 @@ def _records(path: Path, sheet: str) -> Iterator[tuple[int, dict[str, str]]]:
         try:
             if isinstance(record, Unusable):
                 raise record
-            cells = {name.lower(): checked(text, name).strip() if text else "" for name, text in record.items()}
+            cells = {name.lower(): _cell(text, name) for name, text in record.items()}
         except Unusable as error:
             if sheet == TABLE_SHEET:  # The table's own reader refuses this row, or leaves it out.
                 continue
@@ -164,6 +164,13 @@ def _records(path: Path, sheet: str) -> Iterator[tuple[int, dict[str, str]]]:
         if missing := [name for name in columns if name not in cells]:
             raise DataError(f"data.train: {path.name}#{sheet}: has no column {missing[0]}; put it back")
         yield place.line, cells | ({"id": cells["id"].lower()} if "id" in cells else {})
+
+
+def _cell(text: str | None, name: str) -> str:
+    """Returns a cell's trimmed text. Raises `Unusable`, but not for a reply, in which a model may write any token."""
+    if not text:
+        return ""
+    return (text if name.lower() == "reply" else checked(text, name)).strip()
 
 
 def _message(path: Path, line: int, cells: dict[str, str]) -> LabelledMessage:

@@ -282,3 +282,12 @@ def test_the_escapes_of_shared_texts_are_read_as_excel_means_them():
             saved.writestr(name, plain.read(name).replace(b"TEXT", b"See_x000D_\n_x005F_x000D_ and _x001B_."))
 
     assert [row.answer for row in read_table(str(BOOK), config_of().data, split="train")] == ["See\n_x000D_ and \x1b."]
+
+
+@pytest.mark.usefixtures("first")
+def test_a_stored_reply_comes_back_with_any_character_that_the_model_wrote():
+    write_lines(RUN / NEIGHBOURS.file, [line := NEIGHBOUR | {"answer": "A \x00 spy"}])
+    BOOK.unlink()
+    export_examples(RUN, BOOK)
+
+    assert read_corrections(config_of()).held["neighbours"] == [line]
