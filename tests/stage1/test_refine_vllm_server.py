@@ -13,11 +13,14 @@ from raft_ray import models
 from raft_ray.config import DEFAULT_MODEL, ModelConfig, RefineModelConfig, SimilarityOn, settings
 from raft_ray.errors import ConfigError
 from raft_ray.generation.endpoint import Endpoint
+from raft_ray.generation.named_models import api_key
 from raft_ray.generation.requests import Completion, Request
 from raft_ray.refine.judges import SCORES, Case, LlmJudge
 from raft_ray.serving.vllm_server import server_command
 
-NAME, KEY = "smollm2", "the-servers-key"
+NAME = "smollm2"
+KEY = api_key(NAME, RefineModelConfig())
+"""The server asks for the placeholder that an endpoint without `api_key_env` sends."""
 CASES = [
     Case(f"What is the symbol of {name}?", symbol, f"The symbol of {name} is {symbol}.")
     for name, symbol in [("gold", "Au"), ("iron", "Fe"), ("tin", "Sn"), ("neon", "Ne"), ("zinc", "Zn"), ("lead", "Pb")]
@@ -33,13 +36,8 @@ def base_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield url
 
 
-@pytest.fixture(autouse=True)
-def _key(monkeypatch):
-    monkeypatch.setenv("SERVER_KEY", KEY)
-
-
 def endpoint(base_url: str, **changes: Any) -> Endpoint:
-    values = {"base_url": base_url, "model": NAME, "retries": 1, "timeout": 120.0, "api_key_env": "SERVER_KEY"}
+    values = {"base_url": base_url, "model": NAME, "retries": 1, "timeout": 120.0}
     return Endpoint(NAME, RefineModelConfig(**(values | changes)))
 
 
