@@ -15,9 +15,9 @@ import asyncio
 import logging
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from email.utils import parsedate_to_datetime
 from typing import Any, Unpack
@@ -94,14 +94,7 @@ class Endpoint:
                 otherwise after ten minutes.
         """
         self.received = []
-        if not requests:
-            return []
-        try:
-            asyncio.get_running_loop()
-        except RuntimeError:
-            return asyncio.run(self._all(requests, sampling))
-        with ThreadPoolExecutor(1) as thread:  # This thread has a loop already, as in a notebook.
-            return thread.submit(asyncio.run, self._all(requests, sampling)).result()
+        return _run(self._all(requests, sampling)) if requests else []
 
     async def _all(self, requests: Sequence[Request], sampling: Sampling) -> list[Completion]:
         logging.getLogger("httpx2").setLevel(logging.WARNING)  # a line for each request otherwise
@@ -328,6 +321,27 @@ class _HttpClient(openai.DefaultAsyncHttpxClient):
             await asyncio.sleep(pause)
             response.headers["retry-after-ms"] = "1"  # It takes precedence.
         return response
+
+
+def _run[T](work: Coroutine[Any, Any, T]) -> T:
+    """Runs `work` as `asyncio.run` does, also in a thread that has a running loop already, such as a notebook's.
+
+    It waits as long as `work` takes, whose requests have their own time limits. An interrupt cancels it.
+    """
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        pass
+    else:
+        with closing(asyncio.new_event_loop()) as loop, ThreadPoolExecutor(1) as thread:
+            task = loop.create_task(work)
+            thread.submit(loop.run_until_complete, task)
+            try:
+                thread.shutdown()
+            finally:
+                loop.call_soon_threadsafe(task.cancel)
+        return task.result()
+    return asyncio.run(work)
 
 
 def _asked_pause(response: httpx2.Response) -> float:

@@ -190,7 +190,7 @@ def test_an_evaluation_of_another_model_is_not_taken_for_this_ones(
     with_cluster(monkeypatch)
     with pytest.raises(ConfigError, match=r"eval\.json: has results for b, one, not for b, other; remove that file"):
         run.evaluate_model(config, "other", base="b")
-    monkeypatch.setattr(models, "model_identity", lambda path: path.removeprefix("./"))
+    monkeypatch.setattr(models, "model_identity", lambda path, sampled=False: path.removeprefix("./"))
     for name in ("one", "./one"):
         assert run.evaluate_model(config, name, base="b")["methods"]["model"]["model"] == "one"
     assert not (folder / "evaluating.json").exists()

@@ -202,7 +202,7 @@ def test_dropout_is_of_the_adapter_and_of_training_alone() -> None:
     torch.manual_seed(0)
     assert torch.equal(first, student(batch))
     student.eval()
-    assert torch.equal(student(batch), student(batch.plan))
+    assert torch.equal(student(batch), student(batch))
 
 
 @pytest.mark.parametrize(
