@@ -199,7 +199,7 @@ class StepRunner:
         All ranks decide alike, since under ZeRO-3 each pass through a layer is a collective operation.
         """
         learner, costs = self._plan.learner, self._student.costs
-        waits = self._plan.streams[0].scored and isinstance(balancer, EmaBalancer) and balancer.needs_losses
+        waits = self._plan.uses_distillation and isinstance(balancer, EmaBalancer) and balancer.needs_losses
         waiting = [batch.input_ids.numel() for batch in batches if waits and batch.stream.balanced]
         if costs is None:
             if learner.graphs is not Graphs.auto or len(waiting) < 2 or learner.offload:

@@ -378,8 +378,8 @@ def samples_in_bursts(plan: TrainingPlan) -> bool:
     An engine and a learner that compute on the same cores or the same GPU gain nothing by overlapping, whereas a larger
     batch samples faster.
     """
-    is_single = plan.needs_rollouts and plan.rollout.actors == 1 and plan.rollout.max_actors is None
-    shares_gpu = is_single and plan.shares_gpus and plan.learner.num_gpus > 0 and plan.max_colocated_rollouts > 0
+    is_beside_learner = plan.shares_gpus and plan.learner.num_gpus > 0 and plan.max_colocated_rollouts > 0
+    shares_gpu = plan.has_one_rollout_actor and is_beside_learner
     return plan.merges_steps and (shares_gpu or takes_all_cores(plan)) and ray.is_initialized() and is_local()
 
 

@@ -32,5 +32,4 @@ def cpu_environment(*, overlapped: bool = False, keep_memory: bool = False) -> d
 def takes_all_cores(plan: TrainingPlan) -> bool:
     """Returns whether there is a single rollout actor, and every role computes on all cores of its machine."""
     roles = plan.rollout, plan.teacher, plan.learner
-    is_single = plan.needs_rollouts and plan.rollout.actors == 1 and plan.rollout.max_actors is None
-    return is_single and not any(role.num_gpus or role.threads for role in roles)
+    return plan.has_one_rollout_actor and not any(role.num_gpus or role.threads for role in roles)

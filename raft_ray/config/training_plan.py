@@ -133,6 +133,11 @@ class TrainingPlan:
         return self.uses_engines and self.rollout.sleep_mode
 
     @property
+    def has_one_rollout_actor(self) -> bool:
+        """Whether a single rollout actor samples all responses, and no autoscaling adds others."""
+        return self.needs_rollouts and self.rollout.actors == 1 and self.rollout.max_actors is None
+
+    @property
     def merges_steps(self) -> bool:
         """Whether a single rollout actor may sample the responses for several training steps in one call."""
         return self.sync.max_staleness > 0 and self.rollout.batch_rows is None and not self.sync.in_flight

@@ -25,6 +25,7 @@ from raft_ray.data.source_stamps import source_stamps
 from raft_ray.data.stored_rows import Reading, stored_reading, stored_table, write_table
 from raft_ray.errors import ResumeError
 from raft_ray.storage.files import home
+from raft_ray.system.printable import some
 
 FOLDER = "rows"
 TableName = Literal["train", "test", "validation"]
@@ -206,21 +207,16 @@ def _checked(held: _Held, config: Config, name: TableName, check: Check) -> _Hel
     return _Held(table, replace(held.reading, bad=list(table.bad)), held.is_copy)
 
 
-def _listed(files: list[str]) -> str:
-    more = f" and {len(files) - _SHOWN_FILES:,} more" if len(files) > _SHOWN_FILES else ""
-    return f"{', '.join(files[:_SHOWN_FILES])}{more}"
-
-
 def _change_notice(name: TableName, changed: list[str], copy: Path) -> str:
     fix = "name it to `raft-ray eval` as data.test=FILE" if name == "test" else "start a new run with --run-dir"
     return (
-        f"{_SOURCE_KEYS[name]}: {_listed(changed)} changed after the run read it, so the run's copy in {copy} is used; "
-        f"for the new content, {fix}"
+        f"{_SOURCE_KEYS[name]}: {some(changed, _SHOWN_FILES)} changed after the run read it, so the run's copy in "
+        f"{copy} is used; for the new content, {fix}"
     )
 
 
 def _reread_notice(name: TableName, changed: list[str]) -> str:
-    files = _listed([os.path.abspath(home(file)) for file in changed])
+    files = some([os.path.abspath(home(file)) for file in changed], _SHOWN_FILES)
     return f"{_SOURCE_KEYS[name]}: {files} changed before the run's first step, so it is read again"
 
 

@@ -10,12 +10,13 @@ from raft_ray.config import DataConfig
 from raft_ray.data.files.sources import records
 from raft_ray.documents.blocks import Document, TooLargeError, UnreadableError, single_spaced
 from raft_ray.documents.finding import Sources, text_field
-from raft_ray.documents.omissions import SHOWN, finished, some
+from raft_ray.documents.omissions import finished
 from raft_ray.documents.passages import DocumentPassage, split_passages
 from raft_ray.documents.plain_text import text_blocks
 from raft_ray.documents.reading import READERS, check_size, read_document
 from raft_ray.errors import DataError
 from raft_ray.matching.normalise import count_words
+from raft_ray.system.printable import SHOWN, some
 
 
 @dataclass

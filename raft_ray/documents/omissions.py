@@ -8,8 +8,8 @@ from itertools import groupby
 
 from raft_ray.documents.blocks import COLONS, WHOLE_WORDS, BlockKind, Document, Omission, TextBlock, text_length
 from raft_ray.documents.marks import GAP, resolve_marks
+from raft_ray.system.printable import SHOWN, some
 
-SHOWN = 5
 LOST_SHARE = 0.05
 MIN_LOST_WORDS = 10
 """A loss is named if at least this share and this number of a file's words stand nowhere in its blocks."""
@@ -67,9 +67,3 @@ def _loss_notices(document: Document) -> Iterator[str]:
     if len(lost) >= max(MIN_LOST_WORDS, LOST_SHARE * len(words)):
         sample = " ".join(lost[:8])[:80]
         yield f'at least {len(lost):,} of its {len(words):,} words are hidden, struck or unread, such as "{sample}"'
-
-
-def some(things: Sequence[object], shown: int = SHOWN) -> str:
-    """Lists the first things, and counts the others."""
-    more = f" and {len(things) - shown:,} more" if len(things) > shown else ""
-    return ", ".join(map(str, things[:shown])) + more

@@ -274,9 +274,8 @@ def assemble_plan(
 def _share_mapped_weights(training: TrainingPlan, folder: str, teacher: str, needs: dict[str, Need]) -> int:
     """Takes the weights that roles on a CPU map from files out of their `needs`, and returns the bytes of the files."""
     mapping = {}
-    if (
-        training.keeps_files_mapped and training.learner.num_workers == 1
-    ):  # Rank 0 overwrites the weights of the others.
+    # With several ranks, rank 0 overwrites the weights of the others.
+    if training.keeps_files_mapped and training.learner.num_workers == 1:
         mapping["learner"] = folder, training_dtype(training)
     if training.uses_teachers and not training.teacher.num_gpus:
         mapping["teacher"] = teacher, getattr(torch, training.model.dtype.value)

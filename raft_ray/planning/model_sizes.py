@@ -117,7 +117,7 @@ def model_size(config: Sections, folder: str) -> ModelSize:
 
 
 def student_size(plan: TrainingPlan, folder: str) -> StudentSize:
-    """Returns the size of the model in `folder` as `config` trains it. Raises `ModelError`."""
+    """Returns the size of the model in `folder` as `plan` trains it. Raises `ModelError`."""
     lora = replace(plan.learner.lora, base=LoraBase.full)
     key = repr((_identity(plan, folder), training_dtype(plan), lora, plan.objective.damping_rank))
     if key not in _students:

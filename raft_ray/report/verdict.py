@@ -202,7 +202,12 @@ def headline(comparison: Record) -> str:
         text = f"{name} {did} the domain: {format_percent(score['mean'])} {unit}{others}."
     else:
         text = f"{name} was not measured on the domain."
-    return f"{text} It lost {lost}." if (lost := _losses(own["scores"])) else text
+    return " ".join([text, *_lost(own)])
+
+
+def _lost(result: Record) -> list[str]:
+    """Returns the headline's sentence on what a method of `compare.json` clearly lost, if it lost anything."""
+    return [f"It lost {lost}."] if (lost := _losses(result["scores"])) else []
 
 
 def _leading_score(result: Record) -> str:
@@ -249,14 +254,7 @@ def verdict(main: str, methods: dict[str, Record]) -> Verdict:
     if main != BASE and own.get("weights_of") == 0:
         failure = f"{name} made the model worse on the validation questions, so the run kept the original weights."
         return Verdict(failure, claims, "bad")
-    if main != BASE and has_written_questions(own) and own.get("recall"):
-        lost = _losses(comparison["methods"][main]["scores"])
-        said = [_as_written(name, own, others), *_beside_search(own), *([f"It lost {lost}."] if lost else [])]
-    else:
-        said = [headline(comparison), *(_behind_search(own) if main != BASE else [])]
-    if main != BASE and invents_mostly(own):
-        said.append("It invents an answer to most questions that no row answers.")
-    opening = " ".join(said)
+    opening = headline(comparison) if main == BASE else _opening(comparison, own, others)
     if main != BASE and _has_not_learned_rows(own):
         failure = f"It has not learned its table: {share_at(own, 'recall.accuracy')} of the rows as written are right."
         return Verdict(f"{opening} {failure}", claims, "bad")
@@ -277,6 +275,19 @@ def _cites_more(own: Record, base: Record | None) -> bool:
     """
     count, before = (at(block, "hidden_context.answers") for block in (own, base))
     return None not in (count, before) and count > before and mcnemar(int(count), int(before)) < SIGNIFICANT
+
+
+def _opening(comparison: Record, own: Record, others: dict[str, Record]) -> str:
+    """Returns the headline on a trained model, whose scores in `eval.json` are `own`, with its faults in answering."""
+    main = comparison["main"]
+    if has_written_questions(own) and own.get("recall"):
+        said = [_as_written(method_label(main), own, others), *_beside_search(own)]
+        said += _lost(comparison["methods"][main])
+    else:
+        said = [headline(comparison), *_behind_search(own)]
+    if invents_mostly(own):
+        said.append("It invents an answer to most questions that no row answers.")
+    return " ".join(said)
 
 
 def _has_not_learned_rows(own: Record) -> bool:

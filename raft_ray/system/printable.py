@@ -1,6 +1,7 @@
 """Sanitises untrusted text (rows, file names, model and program output) for terminals and one-line errors."""
 
 import re
+from collections.abc import Sequence
 from os.path import exists
 
 _HARMFUL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
@@ -9,6 +10,8 @@ _HARMFUL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2
 
 _hidden: dict[str, str] = {}
 _MIN_SECRET_LENGTH = 4
+SHOWN = 5
+"""The number of things that a message lists before it counts the others."""
 
 
 def hide(value: str, instead: str) -> None:
@@ -40,3 +43,14 @@ def plain(text: object) -> str:
 
     # rich also takes a backslash from a bracket that opens no tag, such as LaTeX's, and `escape` adds none there.
     return re.sub(r"\\\[(?![a-z#/@][^[]*?])", r"\\\\[", escape(printable(str(text))))
+
+
+def some(things: Sequence[object], shown: int = SHOWN) -> str:
+    """Lists the first things, and counts the others.
+
+    Example:
+        >>> some(["a.csv", "b.csv", "c.csv"], 2)
+        'a.csv, b.csv and 1 more'
+    """
+    more = f" and {len(things) - shown:,} more" if len(things) > shown else ""
+    return ", ".join(map(str, things[:shown])) + more
