@@ -11,6 +11,7 @@ from actors.distill.trackers import check_node
 from actors.engine.support import check_packages
 from actors.runtime.cluster import cluster, here, is_on_cluster, notices_logged, own_tmp
 from actors.runtime.downloads import fetch_weights, models_of
+from actors.runtime.memory_kills import memory_kills_told
 from actors.runtime.nodes import check_shared, cluster_machine
 from actors.runtime.progress import Bars
 from actors.runtime.terminal import console, tell
@@ -26,6 +27,7 @@ from raft_ray.errors import ConfigError
 from raft_ray.models import source
 from raft_ray.models.locations import teacher_folder
 from raft_ray.planning.memory import check_engine_memory, check_memory, object_store_bytes
+from raft_ray.runs.current_stage import noting_stage
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
 from raft_ray.runs.model_contents import record_models
@@ -106,7 +108,8 @@ def running(
                     data.write_bad_rows(prepared.train.bad, run_dir / "bad_rows.jsonl")
                     if bad := len(prepared.train.bad):
                         tell([f"left out: {bad} of the rows, listed in {run_dir / 'bad_rows.jsonl'}"])
-                    yield bars, run_dir
+                    with noting_stage(run_dir) as bars.on_update, memory_kills_told(run_dir):
+                        yield bars, run_dir
 
 
 @timed("plans the memory")

@@ -205,8 +205,8 @@ class _Training:
         config = replace(self.config, sync=sync)
         plan = plan_training(config, self.streams)
         attach.forget(self.run_dir)
-        teacher, trackers = teacher_folder(config, self.original), partial(Trackers, config, self.run_dir)
-        pipeline = start_pipeline(plan, self.run_dir, self.order, self.original, teacher, trackers)
+        trackers = partial(Trackers, config, self.run_dir)
+        pipeline = start_pipeline(plan, self.run_dir, self.order, self.original, trackers)
         try:
             self.bars.update(self.phase, 0, self.order.steps, "engines start")
             task = self._task(config, plan, pipeline, table, questions)

@@ -1,5 +1,6 @@
 """Encodes the rows of one training: the table, and the texts that a model writes for it."""
 
+from bisect import bisect_left
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from raft_ray.checks.preflight import MANY, Prepared
 from raft_ray.config import Config, ShowReference
 from raft_ray.config.streams import Stream
 from raft_ray.distill.encoding import encode
-from raft_ray.distill.order import RowOrder
+from raft_ray.distill.order import RowOrder, mix_domains
 from raft_ray.distill.reference import FILE as REFERENCE_FILE
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
 from raft_ray.models.prompts import EncodedRows
@@ -63,20 +64,25 @@ def encode_rows_and_texts(
     """
     config, rows, learner = texts.config, texts.rows, texts.config.learner
     table, *others = training_streams(config, run_dir, has_begun=has_begun(run_dir))
+    table, starts = replace(table, lacks_answers=rows.unanswered > 0), rows.chat_starts(config.data)
+    chats = [bisect_left(starts, own.stop) - bisect_left(starts, own.start) for own in rows.domains.values()]
+    shares = [config.data.domains[name].share for name in rows.domains]
     order = RowOrder(
         len(rows),
         learner.global_batch_size,
         learner.epochs,
         config.run.seed,
         learner.max_steps,
-        chat_starts=rows.chat_starts(config.data),
+        chat_starts=starts,
         stream=table,
+        mix=mix_domains(chats, shares, learner.global_batch_size),
     )
     reference = _reference_trial(config, prepared, rows, bars, root, run_dir) if table.scored else None
     encoding = with_turns(config, reference.turns) if reference else config
     encoded, unfit = encode(
         encoding, prepared.folder, bars.over(f"{phase}, rows", rows, len(rows), MANY), prepared.tokens
     )
+    encoded.domain_rows = rows.domains
     streams = [table]
     for stream in others:
         first = len(encoded)
@@ -99,8 +105,10 @@ def _reference_trial(
     """
     if not config.plan.shows_reference:
         return None
-    if config.teacher.reference is ShowReference.context:
+    if config.teacher.reference is ShowReference.context or rows.unanswered:
         return None
+    if any(teacher.is_served for teacher in config.plan.teachers) or any(config.plan.domain_teachers.values()):
+        return None  # The trial loads one model for all rows.
     chooses = config.teacher.reference is ShowReference.auto
     if has_begun(run_dir):
         stored = read_reference_trial(run_dir)

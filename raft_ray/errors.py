@@ -33,6 +33,10 @@ class ModelError(RaftError):
     exit_code = 2
 
 
+class TeacherAway(RaftError):
+    """A teacher's server does not answer. A training waits for it."""
+
+
 def first_line(error: BaseException) -> str:
     """Returns the first line of an exception's message, or its type name if the message is empty."""
     lines = str(error).strip().splitlines() or [type(error).__name__]

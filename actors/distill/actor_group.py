@@ -45,6 +45,7 @@ class Activity(StrEnum):
     EVALUATING = "evaluate"
     IDLE = "idle"
     SCORING = "score"
+    AWAITING_SERVER = "waits for its server"
     LOST = "lost"
 
 

@@ -18,6 +18,7 @@ from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.remote_counts import RemoteCount, remote_count
 from raft_ray.config import TrainingPlan
 from raft_ray.config.streams import Stream
+from raft_ray.config.training_plan import Teacher
 from raft_ray.distill.damping import (
     STRESSED_TOKENS,
     SharedPass,
@@ -94,7 +95,7 @@ def _scored_groups(
 
     The damping then reads these groups, and leaves their targets in the user's cache for the teacher.
     """
-    if not (plan.uses_teachers and plan.teacher.path is None):
+    if not (plan.uses_teachers and plan.teachers == [Teacher()]):
         return []
     wanted = {*once, *repeated}
     groups = [group for group in stored_groups(plan, table) if any(row.row in wanted for row in group)]

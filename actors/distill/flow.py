@@ -17,6 +17,7 @@ one's place, within its budget; what no restart can mend ends all loops. Batches
 steps, so the oldest step never starves.
 """
 
+import asyncio
 import logging
 import math
 from dataclasses import replace
@@ -39,8 +40,12 @@ from raft_ray.config import TrainingPlan
 from raft_ray.distill.ledger import Ledger
 from raft_ray.distill.order import Phase, RowOrder, SampleId
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo, given_trajectories
+from raft_ray.errors import TeacherAway
 from raft_ray.models.prompts import EncodedRows
 from raft_ray.runs.records import RunRecords
+
+SERVER_PAUSE = 2.0
+"""The seconds between two attempts to reach a teacher's server."""
 
 
 class Flow:
@@ -92,6 +97,8 @@ class Flow:
         """The current phase if vLLM engines and learners take turns on the GPUs; otherwise None."""
         self._held: list[tuple[ActorState, Any]] | None = None
         """The actors paused for a weight push, each with its handle at that time; None outside a push."""
+        self._has_server = any(teacher.is_served for teacher in plan.teachers)
+        self._server_is_away = False
         self._in_bursts = samples_in_bursts(plan)
         self.growth = Growth(plan, self.loops, rollouts, partial(self._begin, rollouts))
 
@@ -284,6 +291,11 @@ class Flow:
                 if was_idle or first.batch.failures:  # Otherwise it has answered a moment ago.
                     await self._teachers.answers(actor)
                 await self._score(actor, work)
+            except TeacherAway as error:
+                for each in work:
+                    self._generated.put_nowait(each)
+                actor.batch = None
+                await self._await_server(actor, error)
             except DataLost:
                 for each in work[1:]:
                     self.ledger.returned(each.batch)
@@ -298,6 +310,14 @@ class Flow:
                 raise
             actor.batch = None
 
+    async def _await_server(self, actor: ActorState, error: TeacherAway) -> None:
+        """Pauses a teacher actor whose server is away, and tells the user once per outage. No row is blamed."""
+        if not self._server_is_away:
+            self._records.notice(f"{error}; the training waits for it, up to learner.timeout", actor.name)
+        self._server_is_away = True
+        actor.now(Activity.AWAITING_SERVER)
+        await asyncio.sleep(SERVER_PAUSE)
+
     async def _score(self, actor: ActorState, work: list[Unscored]) -> None:
         """Has a teacher actor compute top-k log-probabilities for sampled responses, and queues them for training."""
         begun, first = self._metrics.now(), work[0].batch
@@ -305,10 +325,13 @@ class Flow:
         head, *samples = actor.handle.score.options(num_returns=1 + rows).remote(*(each.trajectories for each in work))
         self._metrics.worked(first.step, "dispatch", "pipeline", self._metrics.now() - begun)
         with self._metrics.doing(actor, Activity.SCORING, first.step) as clock:
-            limit = self._limits.of("score", self._teachers.timeout * len(first.parts), tokens)
+            limit: float = self._teachers.timeout * len(first.parts)
+            if not self._has_server:  # Other clients may slow a server down at any time.
+                limit = self._limits.of("score", limit, tokens)
             infos, seconds = await within(head, limit, actor.who, f"scoring {first}")
             self._limits.took("score", clock(), tokens)
         actor.rows += rows
+        self._server_is_away = False
         self._metrics.worked(first.step, "teacher", actor.name, seconds)
         scored = zip(infos, samples, strict=True)
         for each in work:

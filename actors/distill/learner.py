@@ -306,7 +306,7 @@ class Rank:
     def _peak_rate(self) -> float:
         """Returns the peak learning rate. The first learners measure it, while they have the original weights."""
         learner, pipeline = self.plan.learner, self.task.pipeline
-        if not learner.measure_lr:
+        if not learner.measure_lr or self.plan.table.lacks_answers:  # It is measured on the cross-entropy.
             return learner.lr
         if stored := self._call(partial(pipeline.stored_rate.remote)):
             return stored

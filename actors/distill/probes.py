@@ -60,6 +60,7 @@ def may_share_prompts(
         if len(row.prompt) + max(len(row.answer), length) > window:  # Half precision may hide a few tokens too many.
             why = f"it attends to {window} tokens"
             break
+        row = replace(row, answer=row.answer or row.prompt[-1:] * 2)
         response = (row.answer * (length // len(row.answer) + 1))[:length]
         with evaluating(engine):
             error = mean(sharing_error(engine, row, response, engine.device))
@@ -107,7 +108,7 @@ def make_probe(engine: Any, config: ModelConfig, folder: str, table: EncodedRows
     row = table.nearest(PROBE_TOKENS)
     # The engine must have room for a token after it.
     room = models.model_context(folder, config) - len(row.prompt) - 1
-    prompt, answer = shortened(row.prompt), row.answer[: min(PROBE_TOKENS, room)]
+    prompt, answer = shortened(row.prompt), (row.answer or row.prompt)[: min(PROBE_TOKENS, room)]
     with evaluating(engine):
         logprobs = engine(lambda student: model_logprobs(student.model, prompt, answer))
     engine.empty_partition_cache()  # As after `DriftMeter`'s passes: the weights are gathered next.

@@ -38,6 +38,7 @@ from actors.runtime.watch import SILENCE, Watch
 from raft_ray.config import TrainingPlan
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
+from raft_ray.models.locations import teacher_folders
 from raft_ray.runs.trackers import Trackers
 from raft_ray.runs.trackers.followed import PATIENCE, PER_STEP
 
@@ -47,13 +48,12 @@ PLACING = 60
 
 
 def start_pipeline(
-    plan: TrainingPlan, run_dir: Path, order: RowOrder, folder: str, teacher: str, trackers: Callable[[], Trackers]
+    plan: TrainingPlan, run_dir: Path, order: RowOrder, folder: str, trackers: Callable[[], Trackers]
 ) -> Any:
     """Starts the pipeline actor, named after its run folder, and returns its handle.
 
     Args:
         folder: the original model's folder.
-        teacher: the teacher model's folder.
         trackers: opens the run's experiment trackers, in the actor's process.
 
     Raises:
@@ -70,11 +70,13 @@ def start_pipeline(
         max_restarts=plan.learner.max_restarts,
     )
 
+    folders = teacher_folders(plan, folder)
+
     def make(role: str, table: list[ray.ObjectRef], name: str) -> Any:
         options, rows = role_options(plan, role) | named(name), TableRefs(*table).rows
         if role == "teacher":
             teachers: Any = ray.remote(TeacherActor).options(**options)
-            return teachers.remote(plan, teacher, rows, name, str(run_dir))
+            return teachers.remote(plan, folder, rows, name, str(run_dir), folders)
         if plan.sync.in_flight:
             options["max_concurrency"] = 2  # weights come in while a rollout batch is being written
         rollouts: Any = ray.remote(RolloutActor).options(**options)
@@ -166,7 +168,7 @@ def _giving_back(await_checkpoint: Callable[[], None]) -> Iterator[None]:
     try:
         yield
     except (KeyboardInterrupt, Exception) as error:
-        if is_up():  # `timeout`, Slurm and systemd signal the processes of a local Ray as well.
+        if is_up():  # A cluster that was joined may have got the signal as well.
             if isinstance(error, KeyboardInterrupt):
                 await_checkpoint()
             give_back(placements() - held)

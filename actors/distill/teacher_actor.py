@@ -1,4 +1,4 @@
-"""The teacher actor: the frozen original model, which reads the reference answer and scores the student's tokens.
+"""The teacher actor: the frozen original model, or the teachers that are named, which score the student's tokens.
 
 A restart changes no result. Gets trajectories as an object reference and returns one object per row, so that
 learners fetch just their own rows and nothing passes through the pipeline.
@@ -10,8 +10,10 @@ from pathlib import Path
 from actors.runtime.cluster import here, log_to_file, starting_threads
 from actors.runtime.freed_memory import released_if_long
 from raft_ray.config import TrainingPlan
+from raft_ray.config.training_plan import Teacher
 from raft_ray.distill.give_aways import without_give_aways
 from raft_ray.distill.trajectory import Sample, Trajectory
+from raft_ray.models.locations import teacher_folders
 from raft_ray.models.prompts import EncodedRows
 from raft_ray.system.announce import announce
 
@@ -19,21 +21,29 @@ from raft_ray.system.announce import announce
 class TeacherActor:
     """A Ray actor that computes the frozen teacher's top-k log-probabilities on the student's responses.
 
-    `folder` holds the teacher model. `table` holds the tokenised training examples, with the teacher's prompts.
+    Args:
+        folder: the student's original model.
+        table: the tokenised training examples, with the teacher's prompts.
+        teachers: the folder of each teacher that is no server, as the driver has found it. By default it is looked up.
     """
 
-    def __init__(self, plan: TrainingPlan, folder: str, table: EncodedRows, name: str, run_dir: str) -> None:
+    def __init__(
+        self,
+        plan: TrainingPlan,
+        folder: str,
+        table: EncodedRows,
+        name: str,
+        run_dir: str,
+        teachers: dict[Teacher, str] | None = None,
+    ) -> None:
         log_to_file(Path(run_dir), name)
         import torch
 
-        from raft_ray.distill.reused_targets import ReusingTeacher
-        from raft_ray.distill.teacher import load_teacher
-        from raft_ray.models.output_identity import output_identity
+        from actors.distill.teacher_loading import load_teachers
 
         self.name, self._table = name, table
         with starting_threads(plan.teacher.threads):
-            model = load_teacher(plan, folder, on_gpu=plan.teacher.num_gpus > 0)
-        self._score = ReusingTeacher(model, plan, table, output_identity(model, folder))
+            self._score = load_teachers(plan, folder, teachers or teacher_folders(plan, folder), table)
         torch.set_grad_enabled(False)
 
     def ready(self) -> str:

@@ -17,6 +17,7 @@ from inspect import signature
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
 
+import numpy as np
 from filelock import FileLock
 from pydantic import ValidationError
 
@@ -360,25 +361,38 @@ class Engine:
     def logprobs(self, prompt: list[int], response: list[int]) -> list[float]:
         """The log-probability of each token of `response` after the ids before it, at temperature 1, in nats."""
         ids = [*prompt, *response]
-        found = self._read(ids, prompt_logprobs=0).prompt_logprobs
+        found = self.read([ids], [{"prompt_logprobs": 0}])[0].prompt_logprobs
         return [found[at][ids[at]].logprob for at in range(len(prompt), len(ids))]
+
+    def prompt_logprobs(self, sequences: Sequence[list[int]], count: int) -> list[tuple[np.ndarray, np.ndarray]]:
+        """Returns the `count` likeliest tokens after each token of each sequence but its last, with their
+        log-probabilities. Both arrays are [tokens - 1, count]. A `count` of 0 gives the token that does follow."""
+        count = min(count, self.llm.model_config.get_vocab_size())
+        columns = slice(1, None) if count else slice(1)  # The token that follows stands first.
+        outputs = self.read(sequences, [{"prompt_logprobs": count, "flat_logprobs": True}] * len(sequences))
+        return [
+            (
+                np.array(output.prompt_logprobs.token_ids, dtype=np.int32).reshape(-1, count + 1)[:, columns],
+                np.array(output.prompt_logprobs.logprobs, dtype=np.float32).reshape(-1, count + 1)[:, columns],
+            )
+            for output in outputs
+        ]
 
     def likeliest(self, prompt: list[int], count: int) -> dict[int, float]:
         """The `count` likeliest tokens after `prompt`, or all that there are, with log-probabilities in nats."""
-        output = self._read(prompt, logprobs=min(count, self.llm.model_config.get_vocab_size()))
+        (output,) = self.read([prompt], [{"logprobs": min(count, self.llm.model_config.get_vocab_size())}])
         return {token: each.logprob for token, each in output.outputs[0].logprobs[0].items()}
 
-    def _read(self, prompt: list[int], **wanted: Any) -> Any:
-        """vLLM's output of one forward pass over `prompt`, with the log-probabilities that are `wanted`."""
+    def read(self, prompts: Sequence[list[int]], wanted: Sequence[dict[str, Any]]) -> list[Any]:
+        """Returns vLLM's output for each prompt, given its `SamplingParams`. The default is one greedy token."""
         from vllm import SamplingParams, TokensPrompt
 
-        params = SamplingParams(max_tokens=1, temperature=0.0, detokenize=False, **wanted)
+        usual: dict[str, Any] = {"max_tokens": 1, "temperature": 0.0, "detokenize": False}
+        params = [SamplingParams(**usual | each) for each in wanted]
+        inputs = [TokensPrompt(prompt_token_ids=ids) for ids in prompts]
         with self._turns:
             self.llm.reset_prefix_cache()  # As for `generate`.
-            (output,) = self.llm.generate(
-                [TokensPrompt(prompt_token_ids=prompt)], params, use_tqdm=False, lora_request=self._lora_request
-            )
-        return output
+            return self.llm.generate(inputs, params, use_tqdm=False, lora_request=self._lora_request)
 
     @contextmanager
     def paused(self) -> Iterator[None]:
@@ -480,7 +494,6 @@ def name_loaders(worker: Any) -> None:
 def seed_worker(worker: Any, seed: int) -> None:
     """Seed the sampling of a vLLM worker's process; all workers of an engine draw the same: on the CPU torch draws
     tokens, on a GPU NumPy draws a seed for each prompt."""
-    import numpy as np
     import torch
 
     del worker

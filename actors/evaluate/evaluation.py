@@ -8,7 +8,7 @@ driver                EngineActor (weights swapped per model)                   
                       base only: general answers' token ids ──────────────────> base's hidden states, once
                               (a known base: from its file)
                       per model: answers to judge ───────┐                        per tuned model: KL
-                      ends                               │                        per model: MMLU, domain choices
+                      ends                               │                        per model: domain choices
                                                          └──> one judge after the other, an engine or an endpoint
                                                                   └── CacheActor: the grades that it gave before
 ```
@@ -59,7 +59,7 @@ from raft_ray.evaluate.judged import (
     open_cases,
     open_part,
 )
-from raft_ray.evaluate.learning_scores import outcomes_part
+from raft_ray.evaluate.learning_scores import domains_part, outcomes_part
 from raft_ray.evaluate.probes.earlier_probe import EarlierProbe
 from raft_ray.evaluate.probes.open_probe import open_texts
 from raft_ray.evaluate.probing import make_probes
@@ -204,7 +204,7 @@ def evaluate_models(
     measured: dict[str, dict[str, Any]] = {
         name: {
             **described(folder),
-            **dict.fromkeys(("domain", "ifeval", "mmlu", "open", "length", "drift", "weight_distance", "facts")),
+            **dict.fromkeys(("domain", "ifeval", "open", "length", "drift", "weight_distance", "facts")),
             **{key: [] for key in ("answers", "general_answers", "open_answers")},
             **{key: {} for key in ("seconds", "too_long", "truncated")},
         }
@@ -224,10 +224,12 @@ def evaluate_models(
         elif base_answers is not None:
             write_whole(base_answers, json.dumps(pairs or []))
         evaluation.score(pairs)
+        if config.eval.tasks:
+            evaluation.take_tasks()
         if config.eval.judges and answered:
             evaluation.judge(answered)
     for block in measured.values():
-        _summarise(block, config)
+        _summarise(block, config, asked.domain)
     return measured
 
 
@@ -351,7 +353,7 @@ class Evaluation:
         Args:
             pairs: the base model's prompts and answers, on which drift is measured.
         """
-        only_checks = pairs is None and not self.asked.choices and self.asked.mmlu is None
+        only_checks = pairs is None and not self.asked.choices
         if only_checks and self.config.rollout.tensor_parallel > 1:
             _log.warning("rollout.tensor_parallel: vLLM is not compared with transformers, which has one GPU only")
             return
@@ -378,12 +380,19 @@ class Evaluation:
                     with _timed(block, "choices"):
                         actor.work("choose", sizes, partial(self.report, f"choices of {name}"), limits=limits)
                 result = actor.call("measure")
-                block["mmlu"] = result["mmlu"]
                 block["too_long"] |= result["too_long"]
                 if block["domain"] is not None:
                     block["domain"] |= result["domain"]
             if pairs is not None:
                 self.report("drift", len(models), len(models))
+
+    def take_tasks(self) -> None:
+        """Has every model take the tasks of lm-eval."""
+        from actors.evaluate.task_engine import take_tasks  # It needs the optional lm-eval.
+
+        for names in self._by_engine():
+            for name, parts in take_tasks({name: self.models[name] for name in names}, self.config, self.report):
+                self.measured[name] |= parts
 
     def judge(self, answered: dict[str, Answered]) -> None:
         """Has the judges grade every model's answers to the open-ended and the domain questions."""
@@ -437,7 +446,7 @@ def _distance(base: str, tuned: str, config: ModelConfig, threads: int | None) -
     return weight_distance(*folders)
 
 
-def _summarise(block: dict[str, Any], config: Config) -> None:
+def _summarise(block: dict[str, Any], config: Config, questions: Sequence[Row]) -> None:
     """Replaces the per-question domain grades in a model's scores (`block`) with accuracies, in place.
 
     It also marks each example answer for the report as correct, declined or neither.
@@ -446,6 +455,8 @@ def _summarise(block: dict[str, Any], config: Config) -> None:
         return
     judged = {"judged": block.pop("judged")} if "judged" in grades else {}
     block["domain"] = domain.domain_scores(grades, config.eval.domain_metric) | judged
+    if any(row.domain for row in questions):
+        block["domains"] = domains_part(questions, block["domain"]["correct"])
     if (measure := block["domain"]["metric"]) in ("choice", "letter"):  # These measures do not grade the texts shown.
         measure = "contains"
     marks = subset(grades[measure], config.eval.samples, config.run.seed)

@@ -11,6 +11,7 @@ from raft_ray.config.references import shown
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, ResumeError
 from raft_ray.evaluate.ifeval import measure_against_base
+from raft_ray.evaluate.tasks import add_retention
 from raft_ray.evaluate.versions import SCORER
 from raft_ray.report.inputs import Blocks, read_evaluation
 from raft_ray.runs.stage_inputs import evaluation_inputs
@@ -54,6 +55,7 @@ def write_evaluation(
 ) -> dict[str, Any]:
     """Compares each model with the base, writes `eval.json`, and returns its content."""
     measure_against_base(methods)
+    add_retention(methods)
     result = {**facts, "inputs": input_hashes(config, test_rows), "methods": methods}
     write_whole(run_dir / "eval.json", json.dumps(result, indent=1, ensure_ascii=False), errors="replace")
     end_evaluation(run_dir)
@@ -90,6 +92,7 @@ def check_inputs(config: Config, test_rows: list[Row] | None) -> None:
         return
     stored, ours = read_evaluation(path), input_hashes(config, test_rows)
     known = stored.get("inputs", {})
+    known.pop("eval.mmlu", None)  # Earlier releases took MMLU themselves.
     if has_frames(stored["methods"]):
         known.pop("data.test", None)
     if changed := [key for key, value in known.items() if ours.get(key) != value]:

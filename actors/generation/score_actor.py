@@ -17,7 +17,7 @@ from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.errors import ModelError
 from raft_ray.evaluate.answer_loss import answer_pairs
-from raft_ray.evaluate.choice_questions import choice_scores, encode_choices
+from raft_ray.evaluate.choice_questions import choice_scores, encode_domain
 from raft_ray.evaluate.drift import DriftReference
 from raft_ray.evaluate.questions import Questions
 from raft_ray.evaluate.subset import equal_parts, subset
@@ -71,7 +71,7 @@ class ScoreActor:
         """Takes the evaluation's questions, and returns the number of multiple-choice questions in each batch."""
         folder, model = self.folder, self.config.model
         self.asked = asked
-        # model.context only bounds a vLLM engine's memory; benchmarks use the model's own limit.
+        # model.context only bounds a vLLM engine's memory; choices use the model's own limit.
         self.limit = models.model_context(folder, model)
         with contextlib.suppress(ModelError):  # Not every model states one.
             self.limit = max(self.limit, models.model_context(folder, replace(model, context=None)))
@@ -126,8 +126,7 @@ class ScoreActor:
     def _encode(self, chat: Chat) -> None:
         """Tokenises the multiple-choice questions with `chat`. Each model may have its own chat template."""
         self.chat = chat
-        parts = encode_choices(self.asked, chat, self.config.eval.mmlu_shots)
-        # Equal work in batches: those of few-shot prompts are longer, but of the same kind.
+        parts = encode_domain(self.asked.domain, chat) if self.asked.choices else {}
         self.batches = [(name, some) for name, part in parts.items() for some in equal_parts(part, BATCH_SIZE)]
 
     def _mean_log_likelihoods(self, pairs: list[Pair]) -> list[float]:

@@ -53,6 +53,7 @@ from raft_ray.refine.refiner import Refiner, unrefined
 from raft_ray.refine.roles import NONE, load_templates, local_models, models_used
 from raft_ray.refine.schema import (
     LABEL,
+    NO_ANSWER,
     OFF,
     SUMMARY,
     TRIAL,
@@ -219,7 +220,7 @@ def _rewrite_sample(setup: Setup, sample: list[RefinedRow]) -> list[str]:
     # With the cache scope of the first batch, a small table's texts are not written twice.
     with hosted_by(small_model_host(setup.pools)):
         setup.refiner(make_embedder(setup.config.refine.embedder), model, first=0).rewrite(sample)
-    return [row["refused"] or ACCEPTED for row in sample if row["refused"] != VERBATIM]
+    return [row["refused"] or ACCEPTED for row in sample if row["refused"] not in (VERBATIM, NO_ANSWER)]
 
 
 def _kept(table: RowTable, pending: list[Slice], reason: str, settings: str, out: Path) -> Iterator[int]:

@@ -38,7 +38,7 @@ from raft_ray.storage.files import home, not_linked, writing
 from raft_ray.storage.hashing import text_hash
 from raft_ray.storage.user_cache import REUSE_VARIABLE
 from raft_ray.system import announce
-from raft_ray.system.interrupts import interrupts
+from raft_ray.system.interrupts import interrupts, spared_by_sigterm
 from raft_ray.system.machine import GIB, cores, gpu_users, memory
 from raft_ray.system.namesakes import check_worker_imports
 from raft_ray.system.timeline import close_timeline, note, open_timeline, timed
@@ -157,6 +157,8 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes
             os.environ.setdefault("SCAN_EVENT_DIR_INTERVAL_SECONDS", "3600")
             # Ray's workers would run at nice 15, and get a thirtieth of a core beside any other busy program.
             os.environ.setdefault("RAY_worker_niceness", "0")
+            # Workers are spared by SIGTERM, so the raylet need not wait for its effect before it kills one.
+            os.environ.setdefault("RAY_kill_worker_timeout_milliseconds", "100")
             private_token()
             # CPUs are logical: roles that take turns share the cores, so a laptop need not have one for each. Stage 1's
             # engines, whose memory no plan counts, get no more.
@@ -222,9 +224,10 @@ def _start_local(**options: Any) -> None:
 
     try:
         # `local`: also where another cluster runs on this machine, which Ray would otherwise join.
-        Retrying(stop=stop_after_attempt(MAX_START_ATTEMPTS), after=clear, reraise=True)(
-            ray.init, address="local", **options
-        )
+        with spared_by_sigterm():
+            Retrying(stop=stop_after_attempt(MAX_START_ATTEMPTS), after=clear, reraise=True)(
+                ray.init, address="local", **options
+            )
     except Exception as error:  # Ray raises a bare `Exception` if its processes do not start in time.
         reason = " ".join(str(error).split()) or type(error).__name__
         folder = os.environ.get("RAY_TMPDIR") or tempfile.gettempdir()
@@ -232,6 +235,9 @@ def _start_local(**options: Any) -> None:
         if "AF_UNIX path length" in reason:
             fix = f"set RAY_TMPDIR to a folder with a shorter path than {folder}"
         raise RaftError(f"no local Ray has started ({reason}); {fix}") from error
+    if node := ray_worker._global_node:  # Its shutdown would give each process a second to heed SIGTERM.
+        end = node.kill_all_processes
+        node.kill_all_processes = lambda **options: end(**options | {"allow_graceful": False})
 
 
 @contextmanager

@@ -27,8 +27,8 @@ def models_of(config: Config, scope: Scope) -> Iterator[tuple[str, ModelConfig]]
     config = scope.of(config)
     yield models.source(config.model), config.model
     others = [path for paths in config.compare.models.values() for path in paths if config.eval.enabled]
-    if Scope.TRAIN in scope and config.teacher.path and config.plan.needs_teacher:
-        others.append(config.teacher.path)
+    if Scope.TRAIN in scope:
+        others += [teacher.path for teacher in config.plan.teachers if teacher.path and not teacher.is_served]
     if config.eval.enabled and config.eval.base:
         others.append(config.eval.base)
     yield from ((path, config.model) for path in others)

@@ -86,6 +86,8 @@ class Bars:
 
     def __init__(self, console: Console, clock: Callable[[], float] = time.monotonic) -> None:
         self.console = console
+        self.on_update: Callable[[str, int, int], None] | None = None
+        """If it is set, it is called with each update's phase, count and total."""
         self._clock = clock
         self._progress = _Bars(console, clock)
         self._tasks: dict[str, TaskID] = {}
@@ -118,6 +120,8 @@ class Bars:
             self._fit(phase)
             self._tasks[phase] = self._progress.add_task(phase, total=max(total, 1), note=note)
         self._progress.update(self._tasks[phase], completed=done, total=max(total, 1), note=note)
+        if self.on_update:
+            self.on_update(phase, done, total)
         if not self.console.is_terminal:
             with self._saying:
                 self._say(phase, done, total, note)

@@ -9,6 +9,8 @@ from typing import Any
 
 PRIVATE_NAMES = {
     "available_resources_per_node": "ray._private.state:available_resources_per_node",
+    "global_state": "ray._private.state:state",
+    "WorkerTableData": "ray.core.generated.gcs_pb2:WorkerTableData",
     "kv_get": "ray.experimental.internal_kv:_internal_kv_get",
     "kv_put": "ray.experimental.internal_kv:_internal_kv_put",
     "kv_del": "ray.experimental.internal_kv:_internal_kv_del",

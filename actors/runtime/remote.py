@@ -300,7 +300,7 @@ def as_raft_error(error: BaseException) -> RaftError | None:
     rank = next(iter(getattr(error, "worker_failures", None) or ()), None)
     who = "" if rank is None else f"learner-{rank}: "
     dead = dict(_FIELD.findall(str(cause)))
-    if "class_name" in dead and not _killed_for_memory(str(cause)):
+    if "class_name" in dead and not killed_for_memory(str(cause)):
         where = f" on {dead['ip']} (pid {dead['pid']})" if {"ip", "pid"} <= dead.keys() else ""
         who += f"{dead['class_name']}{where} died: "
     if isinstance(cause, ray.exceptions.GetTimeoutError):
@@ -317,7 +317,7 @@ def first_failure(failures: dict[int, Exception]) -> str | None:
     """
     dead = {rank: error for rank, error in failures.items() if type(error).__name__.startswith("WorkerHealthCheck")}
     rank, error = next(iter((dead or failures).items()))
-    if killed := _killed_for_memory(str(error)):
+    if killed := killed_for_memory(str(error)):
         return killed
     if dead:
         return f"learner-{rank} {'died' if hasattr(error, 'health_check_failure') else 'did not answer'}"
@@ -335,7 +335,7 @@ def last_line(error: BaseException) -> str:
 def gist(error: BaseException) -> str:
     """Shortens Ray's multi-line message about a dead process or lost object to one line."""
     text = str(error)
-    if killed := _killed_for_memory(text):
+    if killed := killed_for_memory(text):
         return killed
     if isinstance(error, ray.exceptions.ActorUnavailableError):  # Ray names only the connection that has closed.
         return f"its process is gone{_GUESS}"
@@ -346,7 +346,7 @@ def gist(error: BaseException) -> str:
     return " ".join(lines[-3:]).replace("The actor is dead because ", "").rstrip(".") or type(error).__name__
 
 
-def _killed_for_memory(text: str) -> str | None:
+def killed_for_memory(text: str) -> str | None:
     """Summarises Ray's out-of-memory report: the killed workers, the node's memory, and the keys to lower.
 
     Returns None if `text` is not such a report.

@@ -17,7 +17,9 @@ from raft_ray.config.references import leaves, shown
 from raft_ray.config.resume import check_repeated
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import names
+from raft_ray.config.training_plan import is_url
 from raft_ray.errors import ConfigError
+from raft_ray.evaluate.task_names import is_task_file
 from raft_ray.runs.folders import check_kind, check_run_dir, is_new
 from raft_ray.runs.trackers import check_trackers
 
@@ -81,7 +83,9 @@ def _check_sensitive_settings(run: str, config: Config, overrides: list[str]) ->
             "ray_address": value not in (None, "auto") and "is sent your Ray token",
             "storage": "://" in str(config.run.storage) and "is sent your checkpoints",
             "base_url": value and "is sent your rows, and what the config names of your environment",
-        }.get(str(path[-1]))
+        }.get("base_url" if path[-1] in ("path", "teacher") and is_url(value) else str(path[-1]))
+        if key.startswith("eval.tasks.") and is_task_file(value):
+            key, value, does = "eval.tasks", config.eval.tasks, "names a task file, which can run Python code"
         if does and not names(overrides, key):
             raise ConfigError(
                 f"{run}/config.yaml: {assigned(key, value)} {does}, and a run folder may be another person's; if you "

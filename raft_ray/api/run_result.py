@@ -29,7 +29,7 @@ class ModelScores:
     near_facts_kept: float | None = None
     """The model's agreement with the base's confident answers on unseen questions similar to the training rows."""
     mmlu: dict[str, float] | None = field(default=None, hash=False)
-    """Its MMLU accuracy by the number of examples in the prompt, such as `{"5-shot": 0.4}`."""
+    """Its MMLU accuracy by the number of examples, which only an evaluation by a release up to 0.4 has."""
     measures: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
     """Every measure of the report by name, including the measures that have no field here."""
     text_score: float | None = None
@@ -56,6 +56,10 @@ class ModelScores:
     """The share of the answerable test questions that it answers wrongly."""
     invented: float | None = None
     """The share of the unanswerable test questions to which it invents an answer. It admits the others."""
+    tasks: dict[str, float] | None = field(default=None, hash=False)
+    """Its score on each task of `eval.tasks`, such as `{"gsm8k": 0.3}`."""
+    domains: dict[str, float] | None = field(default=None, hash=False)
+    """Its accuracy on each of `data.domains`, or on each source of a list in `data.test`."""
     search_accuracy: float | None = None
     """The share of the answerable test questions for which the nearest training row's answer is right."""
     hidden_context: int | None = None

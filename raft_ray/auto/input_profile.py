@@ -35,14 +35,16 @@ def profile_inputs(config: Config, scope: Scope, tables: RunTables | None = None
     chat = models.load_chat(folder, config.model)
     data = config.data
     train, test = read_tables(config, scope, tables)
-    sample = train.sample(KIND_SAMPLE)
+    sample, lacks_answers = train.answered().sample(KIND_SAMPLE), 2 * train.unanswered > len(train)
     answers = [row.answer for row in sample]
     kind = table_kind(answers) if answers else None
     language = table_language(sample or test.sample(KIND_SAMPLE), data.language)
     nli_model = MULTILINGUAL_MODEL if language in LANGUAGE_NAMES else DEFAULT_NLI_MODEL
     is_documents, is_own = _are_about_passages(train), has_own_domain(sample, language)
     teaching = Teaching(data.teaches, "you have said so")
-    if is_documents and data.teaches is Teaches.auto:
+    if lacks_answers and data.teaches is not Teaches.knowledge:
+        teaching = Teaching(Teaches.skill, "its prompts have no answers to memorise", is_domain_set=True)
+    elif is_documents and data.teaches is Teaches.auto:
         teaching = Teaching(Teaches.knowledge, "its questions are about documents")
     elif kind and data.teaches is not Teaches.knowledge:
         found = decide_teaching(sample, kind, nli_model if config.eval.entailment_model else None)
@@ -82,6 +84,7 @@ def profile_inputs(config: Config, scope: Scope, tables: RunTables | None = None
         nli_model=nli_model,
         is_domain_set=teaching.is_domain_set,
         has_problems=teaching.teaches is Teaches.skill and bool(sample) and are_problems(sample),
+        lacks_answers=lacks_answers,
     )
 
 
@@ -120,5 +123,5 @@ def _token_counts(rows: list[Row], chat: Chat) -> list[tuple[int, int]]:
     for row in rows:
         with suppress(DataError):
             answer = max(row.answer, row.fused or "", key=len)
-            counts.append((len(chat.prompt(row.messages)), len(chat.turn(row.messages, answer))))
+            counts.append((len(chat.prompt(row.messages)), len(chat.turn(row.messages, answer)) if answer else 0))
     return counts

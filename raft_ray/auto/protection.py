@@ -24,6 +24,7 @@ MIN_WEIGHT_SHARE = 0.25
 POOL_WEIGHT_SHARE = 0.8
 """The pool puts all its weight on the first tokens, however long the answers are. Beside a lighter pool the share
 falls less than in proportion, since the table's own first tokens then count too."""
+LONG_TOKENS = 128
 MAX_DRIFT = 0.1
 SOLUTION_RANK = 16
 
@@ -40,14 +41,15 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
     config, distill = chooser.config, chooser.config.distill
     if not profile.rows or not (distill.rehearsal.rows or "distill.rehearsal.rows" in config.run.auto):
         return
-    if config.refine.solve and not distill.damping.rank:
+    if (config.refine.solve or profile.lacks_answers) and not distill.damping.rank:
         if not models.split(profile.folder)[1]:
             chooser.propose({"learner.lora.rank": SOLUTION_RANK}, "Solutions train an adapter, and are not damped")
     elif obstacle := _damping_obstacle(config.learner, profile):
         reason = f"Updates are not damped, so more facts may be lost ({obstacle})"
         chooser.propose({"distill.damping.rank": 0}, reason, matters=True)
     else:
-        rank = damping_rank(profile.rows if profile.teaches is Teaches.knowledge else 0, profile.mlp_width)
+        memorised = profile.rows if profile.teaches is Teaches.knowledge else 0
+        rank = damping_rank(MAX_RANK if has_long_answers(profile) else memorised, profile.mlp_width)
         chooser.propose({"distill.damping.rank": rank}, "Updates avoid the directions that other text uses")
     share = min(1.0, max(MIN_WEIGHT_SHARE, SHORT_TOKENS / max(1, profile.train.usual_answer)))
     if distill.pool.rows:
@@ -56,7 +58,8 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         _choose_for_damping(chooser, profile, share)
     else:
         chooser.propose({"distill.rehearsal.rows": 4}, "General prompts are rehearsed")
-        if _has_teacher(config.distill.method) and not (config.plan.uses_distillation or config.model.thinking):
+        samples_for_itself = config.plan.uses_distillation and not config.names_teacher
+        if _has_teacher(config.distill.method) and not (samples_for_itself or config.model.thinking):
             chooser.propose({"distill.rehearsal.kind": RehearsalKind.replay_kl}, "Their answers are written once")
     if config.plan.needs_teacher:
         chooser.propose({"distill.rehearsal.max_drift": MAX_DRIFT}, "The steps shrink if rehearsed rows move too far")
@@ -75,6 +78,11 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
     if distill.neighbours.rows:
         weight = round(share if profile.teaches is Teaches.skill else NEIGHBOUR_WEIGHT * share, 2)
         chooser.propose({"distill.neighbours.weight": weight}, "They are weighted to balance answers of this length")
+
+
+def has_long_answers(profile: InputProfile) -> bool:
+    """Returns whether a table to be memorised has answers so long that the usual rank and epochs would stall."""
+    return profile.teaches is Teaches.knowledge and profile.train.usual_answer > LONG_TOKENS
 
 
 def damping_rank(memorised_rows: int, width: int) -> int:

@@ -6,6 +6,7 @@ from operator import attrgetter
 
 from raft_ray.auto.measurement import choose_validation_steps
 from raft_ray.auto.people import choose_messages
+from raft_ray.auto.protection import has_long_answers
 from raft_ray.config import Config, DomainMetric, Method, RehearsalKind, ShowReference, Target, Teaches
 from raft_ray.config.choices import Chooser
 from raft_ray.config.common import SMALL_MODEL
@@ -44,6 +45,11 @@ MIN_FURTHER_STEPS = 20
 """A model that is taught more has learned the form of the answers already."""
 MAX_EPOCHS = 20
 LEARNED_AT = 0.8
+LONG_ANSWER_EPOCHS = 40
+LONG_ANSWER_STEPS = 1500
+"""Long answers may take this many epochs, within this many steps. Their training ends once all are learned."""
+LONG_ANSWER_LEARNED_AT = 0.5
+"""Hundreds of tokens seldom reach `LEARNED_AT` together. From this probability on, greedy decoding gives the answer."""
 FALLBACK_MODEL = SMALL_MODEL
 """The smallest model tried that joins nearly every question and terse answer into a faithful sentence."""
 SENTENCE_ATTEMPTS = 4
@@ -120,9 +126,10 @@ def choose_solving(chooser: Chooser, profile: InputProfile, scope: Scope) -> Inp
             "The answers are the results of problems, so the model is trained on solutions of its own that reach them"
         )
         chooser.propose({"refine.solve": True}, reason, matters=True)
-    if not (config.refine.solve and refines):
+    if config.refine.solve and refines:
+        chooser.propose({"refine.attempts": SOLUTION_ATTEMPTS}, "The shortest right one of several solutions is kept")
+    elif not profile.lacks_answers:
         return profile
-    chooser.propose({"refine.attempts": SOLUTION_ATTEMPTS}, "The shortest right one of several solutions is kept")
     usual = max(profile.train.usual_answer, USUAL_SOLUTION_TOKENS)
     longest = max(profile.train.longest_answer, math.ceil(rewrite_tokens(usual)))
     return replace(profile, train=replace(profile.train, usual_answer=usual, longest_answer=longest))
@@ -140,6 +147,8 @@ def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None
         return
     if config.refine.solve and scope.of(config).refine.enabled:
         return
+    if profile.lacks_answers:
+        return chooser.propose({"distill.target": Target.gold}, "The prompts have no answers for stage 1 to refine")
     if profile.is_documents and config.refine.rewriter == "self":
         values: dict[str, object] = {"distill.target": Target.gold}
         if "distill.target" in config.run.auto and profile.contexts == profile.rows:
@@ -203,6 +212,7 @@ def choose_no_sampling(chooser: Chooser, profile: InputProfile) -> None:
         config.run.auto
     )
     needs_teacher = (2 * profile.contexts > profile.rows and not profile.is_documents) or config.model.thinking
+    needs_teacher |= config.names_teacher
     is_refined_domain = (profile.is_domain_set or config.refine.solve) and config.target is not Target.gold
     needs_teacher |= is_refined_domain and profile.parameters >= DISTILLED_PARAMETERS
     wants_rollouts = any(attrgetter(key)(config) != attrgetter(key)(Config()) for key in ROLLOUT_KEYS)
@@ -253,7 +263,7 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
     if config.plan.uses_distillation:
         # A step waits for its longest response. The cross-entropy covers the whole answer in any case.
         least = 16 if profile.teaches is Teaches.skill else MIN_ROLLOUT_TOKENS
-        limits["rollout.max_new_tokens"] = limit(max(usual / 2, least))
+        limits["rollout.max_new_tokens"] = limit(usual if profile.lacks_answers else max(usual / 2, least))
     if config.target is not Target.gold:
         limits["refine.max_new_tokens"] = limit(rewrite_tokens(usual))
     chooser.propose(limits, f"Most answers have up to {usual} tokens, and the longest has {answer}")
@@ -307,6 +317,8 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     if not is_skill and profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
         usual_epochs = DOCUMENT_EPOCHS if profile.is_documents else usual_epochs
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
+        if has_long_answers(profile):
+            epochs = max(epochs, min(LONG_ANSWER_EPOCHS, LONG_ANSWER_STEPS * learner.global_batch_size // chats))
         fewer = f", with fewer epochs than the {usual_epochs} of a small table" if epochs < usual_epochs else ""
         chooser.propose({"learner.epochs": epochs}, f"Knowledge is learned row by row{fewer}")
         if (learner.epochs > 1 or config.distill.pool.rows) and config.distill.method.key == Method.raft:
@@ -314,12 +326,13 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     else:
         if config.refine.solve or profile.is_domain_set:
             for_min_steps = min(for_min_steps, MAX_DOMAIN_EPOCHS)
-        epochs = max(1 if config.refine.solve else _skill_epochs(profile), for_min_steps)
+        epochs = max(1 if config.refine.solve or profile.lacks_answers else _skill_epochs(profile), for_min_steps)
         taught = "domain" if profile.is_domain_set else "skill"
         chooser.propose({"learner.epochs": epochs}, f"The rows teach one {taught} together")
 
     if not is_skill and learner.epochs > PASSES:
-        chooser.propose({"learner.learned_at": LEARNED_AT}, "Rows that are learned need fewer steps")
+        learned_at = LONG_ANSWER_LEARNED_AT if has_long_answers(profile) else LEARNED_AT
+        chooser.propose({"learner.learned_at": learned_at}, "Rows that are learned need fewer steps")
 
     steps = RowOrder(chats, learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
     schedule = {"learner.warmup_steps": min(steps // 15, 100)}
@@ -359,7 +372,7 @@ def choose_rate(chooser: Chooser, profile: InputProfile) -> None:
     if not profile.rows:
         return
     config = chooser.config
-    if config.refine.solve and config.learner.lora.rank and not config.distill.damping.rank:
+    if (config.refine.solve or profile.lacks_answers) and config.learner.lora.rank and not config.distill.damping.rank:
         # The measurement aims at a fall of the loss, which has little room on the model's own texts.
         rate = SOLUTION_RATE * min(1.0, SOLUTION_PARAMETERS / profile.parameters) ** 0.5
         return chooser.propose({"learner.lr": float(f"{rate:.2g}")}, "The model's own solutions need small steps")

@@ -40,7 +40,7 @@ def _needed_context(config: Config, row: int, teacher_context: int) -> int:
     asked = config.eval
     written = max(config.plan.longest_rollout, asked.domain_max_new_tokens)
     needs = [
-        MIN_CONTEXT * (1 if asked.mmlu is None else 2),
+        MIN_CONTEXT,
         (config.teacher.reference_turns + 1) * row + CONTEXT_FRAME_TOKENS + teacher_context + written,
         PROMPT_ROOM + row + 2 * config.refine.max_new_tokens,  # A fuser reads the rewrite, and writes as much again.
         PROMPT_ROOM + max(asked.ifeval_max_new_tokens, asked.general_max_new_tokens),

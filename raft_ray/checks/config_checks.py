@@ -21,6 +21,7 @@ from raft_ray.config import (
     Loss,
     Optimizer,
     Target,
+    TeacherEngine,
 )
 from raft_ray.config.conflicts import conflicts
 from raft_ray.config.import_paths import import_function
@@ -97,6 +98,8 @@ def _check_vllm(config: Config, scope: Scope) -> None:
     except PackageNotFoundError:
         on_gpus = False
     engines = ["rollout", *(f"refine.models.{name}" for name, model in config.refine.models.items() if model.path)]
+    if config.plan.uses_teachers and config.teacher.engine is TeacherEngine.vllm:
+        engines.append("teacher")
     for one in (each for each in chain(*stages(config, scope)) if each.section in engines):
         if lacks_libnuma():
             raise ConfigError(f"{one.section}: vLLM cannot start without libnuma here; apt-get install libnuma1")

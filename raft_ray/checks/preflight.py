@@ -29,10 +29,11 @@ from raft_ray.checks.notes import (
     unread_passages,
     unreadable_calls,
 )
+from raft_ray.checks.teachers import check_teachers
 from raft_ray.checks.thinking_notes import thinking_notes
 from raft_ray.checks.tolerated import doubtful_settings
 from raft_ray.compat.notices import warn_once
-from raft_ray.config import BestBy, Config, DomainMetric, Target
+from raft_ray.config import BestBy, Config, DomainMetric, Response, Target
 from raft_ray.config.refine import SELF
 from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, Row, RowTable, length_check, with_source
@@ -45,15 +46,16 @@ from raft_ray.data.tally import Tally
 from raft_ray.data.taught_rows import Taught
 from raft_ray.distill.encoding import make_encoder, target_answer
 from raft_ray.errors import ConfigError, DataError, ModelError
-from raft_ray.evaluate.mmlu import LETTERS
+from raft_ray.evaluate.choice_questions import LETTERS
 from raft_ray.evaluate.questions import Questions, asked_questions, load_questions
 from raft_ray.evaluate.table_questions import split_table
+from raft_ray.evaluate.tasks import load_tasks
 from raft_ray.evaluate.validation import check_matchable, validation_rows
 from raft_ray.generation.embed import Embed, make_embedder
 from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.models.chat import Chat
 from raft_ray.models.entailment import nli_model
-from raft_ray.models.locations import check_copied, teacher_folder, whole_path
+from raft_ray.models.locations import check_copied, whole_path
 from raft_ray.models.prompts import PromptEncoder
 from raft_ray.models.token_cache import TokenCache
 from raft_ray.planning.parameter_counts import KnownCounts
@@ -151,7 +153,7 @@ def preflight(
     chat = models.load_chat(folder, config.model)
     for each in methods:
         if scope.reads_rows:
-            _check_teacher(each, folder, chat)
+            notes += check_teachers(each, folder, chat)
         check_lengths(each, context, trains=trains)
     if config.eval.enabled:
         measured = _check_evaluation(config)
@@ -195,6 +197,8 @@ def preflight(
             notes.append(f"no domain questions are asked, since the training rows cannot be read: {error}")
     earlier = EarlierRun()
     if trains:
+        for each in methods:
+            _check_domains(each, train)
         train, from_table = split_table(config, train)
         earlier = read_earlier_run(config, train)
         notes += [*earlier.notices(), *thinking_notes(train, chat)]
@@ -279,29 +283,21 @@ def check_lengths(config: Config, context: int, *, trains: bool = True) -> None:
             raise ConfigError(f"{key}={tokens}: leaves no room for a prompt in a context of {context}; lower it")
 
 
-def _check_teacher(config: Config, folder: str, chat: Chat) -> None:
-    """Raises an error if the model in `teacher.path` is not token-compatible with the student in `folder`.
-
-    The KL is taken id by id, so both must have the same vocabulary, and the teacher must end answers as the student's
-    template `chat` does.
-    """
-    if not config.teacher.path:
-        return
-    with _named("teacher", "path"):
-        models.check_weights(models.given(config.teacher.path, config.model), config.model)
-        teacher = teacher_folder(config, folder)
-        context = models.model_context(teacher, config.model)
-        differs = None if teacher == folder else models.vocabulary_difference(teacher, folder, config.model)
-        if not differs and models.load_chat(teacher, config.model).end_id != chat.end_id:
-            differs = "its chat template ends an answer with another token than the student's"
-    if differs:
-        raise ModelError(
-            f"teacher.path={config.teacher.path}: {differs}; leave teacher.path out to use the original model"
-        )
-    if context < (needed := models.model_context(folder, config.model)):
-        raise ModelError(
-            f"teacher.path={config.teacher.path}: reads at most {context} tokens, and the student {needed}; set "
-            f"model.context={context}"
+def _check_domains(config: Config, rows: RowTable) -> None:
+    """Raises `DataError` if a domain has no rows, or if nothing would teach the prompts that have no answer."""
+    for name, domain in config.data.domains.items():
+        where = f"data.domains.{name}.train={domain.train}"
+        if name not in rows.domains:
+            raise DataError(
+                f"{where}: has no usable rows; for documents, write their rows with `raft-ray refine` and name those"
+            )
+        own = rows.rows(rows.domains[name].start, len(rows.domains[name]))
+        if rows.unanswered and not (domain.teacher or config.teacher.path) and any(row.is_unanswerable for row in own):
+            raise DataError(f"{where}: has prompts alone; add answers, or data.domains.{name}.teacher")
+    if rows.unanswered == len(rows) and config.plan.table.response is not Response.sampled:
+        raise DataError(
+            f"data.train={config.data.train}: has prompts alone, and {config.distill.method.key} trains on answers; "
+            "add answers, or train with distill.method=opd and no baseline that needs them"
         )
 
 
@@ -348,8 +344,9 @@ def _check_rehearsal(
 
 
 def _check_evaluation(config: Config) -> Questions:
-    """Checks that the base and the judges can be loaded, and returns all evaluation questions but the domain's."""
+    """Checks that the base, judges and tasks can be loaded, and returns all questions but the domain's."""
     questions = load_questions(config, None)
+    load_tasks(config.eval)
     if config.eval.base:
         try:
             models.check_weights(config.eval.base, config.model)
@@ -468,8 +465,8 @@ def check_targets(config: Config, rows: RowTable) -> None:
             f"{source}: {config.distill.method.value} trains on accepted rewrites, and there are none ({why}), so it "
             f"trains on the gold answers; {fix}"
         )
-    if target is Target.fused and rows.fused < len(rows):
-        lacking = next(row for row in rows if row.fused is None)
+    lacks_some = target is Target.fused and rows.fused < len(rows)
+    if lacking := lacks_some and next((row for row in rows if row.fused is None and row.answer), None):
         raise DataError(
             f"{source}: {lacking.where}: no fused answer; have `raft-ray run` write it (refine.enabled=true), run "
             "`raft-ray refine` first, or train on the gold answers with distill.target=gold"

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from raft_ray.config.resume import stored_settings
 from raft_ray.errors import RaftError
+from raft_ray.runs.current_stage import read_stage
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.lock import is_held
 
@@ -37,6 +38,8 @@ def describe_state(run_dir: Path, state: RunState, steps: int) -> str:
     progress = f"after {steps:,} training step{'s' * (steps != 1)}" if steps else "before any training step"
     if (run_dir / "model" / "config.json").exists():
         progress += f"; its model is in {run_dir / 'model'}"
+    if state is RunState.running and (now := read_stage(run_dir)):
+        return f"running {now['stage']}, {now['done']:,} of {now['total']:,}, {progress}"
     if state is RunState.running:
         return f"running, in another stage than the training, {progress}"
     if state is RunState.finished:

@@ -19,7 +19,7 @@ def status(
     """Show what a run is doing, and which role holds the others up.
 
     Lists actors, versions of the weights, the queue, and rates. Outside a
-    training it says whether the run is running, interrupted or finished.
+    training it says which stage is how far, or that the run has ended.
 
     [bold]Examples[/bold]
       raft-ray status runs/demo
@@ -27,14 +27,19 @@ def status(
     """
     from actors.runtime.attach import ask, find, trains
     from raft_ray.cli.run_state import RunState, describe_state, run_state
+    from raft_ray.runs.current_stage import read_stage
     from raft_ray.runs.records import steps_done
     from raft_ray.system.printable import printable
 
     run = run.absolute()
     state = run_state(run)
     if not (trains(run) and (state is RunState.running or address)):
-        steps = steps_done(run)
-        print(json.dumps({"state": state, "step": steps}) if as_json else printable(describe_state(run, state, steps)))
+        steps, stage = steps_done(run), read_stage(run) if state is RunState.running else {}
+        print(
+            json.dumps({"state": state, "step": steps} | stage)
+            if as_json
+            else printable(describe_state(run, state, steps))
+        )
         return
     try:
         found = {"state": RunState.running} | ask(run, "status", address=address)

@@ -23,7 +23,7 @@ from raft_ray.report.verdict import (
 from raft_ray.report.words import format_number, format_percent, method_label
 
 OPD = "opd"
-DRIFT_ALONE = "No general score was taken (eval.ifeval_rows, eval.mmlu); a model can lose one at little drift."
+DRIFT_ALONE = "No general score was taken (eval.ifeval_rows, eval.tasks); a model can lose one at little drift."
 ONE_SEED = "With one seed, intervals and p values hold only for these models; another seed may differ (compare.seeds)."
 _NUMBER = re.compile(r"([\w.]+)=(\d+(?:\.\d+)?(?:e[-+]\d+)?)(?:,|$)")
 """A key and its number in the name of a point."""

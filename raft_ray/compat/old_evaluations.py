@@ -14,6 +14,16 @@ REVERSE_QUESTIONS: dict[str, Any] = {
     "explanation": "A reverse question gives a row's answer and asks for its subject. Only release 0.3.0 asked them.",
 }
 """The fields of the measure that only release 0.3.0 took."""
+OWN_MMLU: dict[str, Any] = {
+    "name": "mmlu",
+    "path": "mmlu.*.accuracy",
+    "label": "MMLU *",
+    "heading": ("MMLU", "*"),
+    "grades": "correct",
+    "relative": True,
+    "sample": "{n:,} MMLU questions *",
+}
+"""The fields of MMLU as releases up to 0.4 took it without lm-eval. The star stands for the number of examples."""
 
 
 def upgrade_evaluation(evaluation: dict[str, Any]) -> bool:

@@ -12,6 +12,9 @@ REMOVED_KEYS = {
     "distill.openings": "stage 1 writes whole sentences, and distill.target=gold trains bare answers",
     "distill.practice": _IN_REWORDINGS,
     "distill.reversals": _IN_REWORDINGS,
+    "eval.mmlu": "eval.tasks=[mmlu] has lm-eval take it",
+    "eval.mmlu_rows": "eval.task_rows limits the questions of each subject",
+    "eval.mmlu_shots": "eval.task_shots is the number of examples",
 }
 """For each removed key or section, what takes its place."""
 _DEFAULT_BUDGET = 0.05

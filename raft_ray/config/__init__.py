@@ -17,6 +17,7 @@ from raft_ray.config.common import (
     ColumnsConfig,
     CompareConfig,
     DataConfig,
+    DomainConfig,
     DomainMetric,
     Dtype,
     EvalConfig,
@@ -30,7 +31,7 @@ from raft_ray.config.common import (
 )
 from raft_ray.config.method import BUILTIN, Balance, DistillConfig, Loss, RehearsalKind
 from raft_ray.config.refine import RefineConfig, RefineGuardsConfig, RefineModelConfig, SimilarityOn
-from raft_ray.config.streams import Method, Response, Target
+from raft_ray.config.streams import Divergence, Method, Response, Target
 from raft_ray.config.training import (
     Graphs,
     LearnerConfig,
@@ -46,6 +47,7 @@ from raft_ray.config.training import (
     SyncBackend,
     SyncConfig,
     TeacherConfig,
+    TeacherEngine,
     TeacherPlace,
 )
 from raft_ray.config.training_plan import TrainingPlan, plan_training
@@ -100,6 +102,12 @@ class Config:
         That model then writes the rehearsed texts too, so the student regains facts that the earlier run has lost.
         """
         return self.run.earlier is not None and self.teacher.path is not None and self.plan.needs_teacher
+
+    @property
+    def names_teacher(self) -> bool:
+        """Whether the training rows have a teacher other than the model's own past, which can teach bare prompts."""
+        is_other = self.teacher.path not in (None, self.model.path) and self.run.earlier is None
+        return is_other or any(domain.teacher for domain in self.data.domains.values())
 
     @property
     def lone_engine(self) -> RolloutConfig:

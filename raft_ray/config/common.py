@@ -5,6 +5,7 @@ from enum import StrEnum
 from typing import Any
 
 from raft_ray.config.kinds import (
+    EntryName,
     Fraction,
     NonNegativeInt,
     OpenFraction,
@@ -186,6 +187,22 @@ class Teaches(StrEnum):
 
 
 @dataclass
+class DomainConfig:
+    """One of several domains that a run trains together."""
+
+    train: str | None = None
+    """Its training rows, from a source as in `data.train`. It is required."""
+    test: str | None = None
+    """Its test questions, which get a line of their own in the report."""
+    share: OpenFraction | None = None
+    """Its share of each step's rows. Domains without one divide the rest by their numbers of rows."""
+    teacher: str | None = None
+    """Its own teacher, as in `teacher.path`. Null takes the run's."""
+    api_key_env: str | None = None
+    """The environment variable that holds the key of its teacher's server."""
+
+
+@dataclass
 class DataConfig:
     """Section `data`: where training rows and test questions come from."""
 
@@ -195,9 +212,11 @@ class DataConfig:
     geography), or a list of these. A refined file or folder trains as it is. A workbook is `FILE.xlsx` or
     `FILE.xlsx#SHEET`. For documents (Markdown, text, HTML, PDF, Office files, or a table of texts), a model writes the
     rows first."""
-    test: str | None = None
-    """The domain's test questions, in the same formats; with null, `eval.table_rows` of the training rows are
-    asked."""
+    test: str | list[str] | None = None
+    """The domain's test questions, in the same formats. Each source of a list also gets its own line in the report.
+    With null, `eval.table_rows` of the training rows are asked."""
+    domains: dict[EntryName, DomainConfig] = field(default_factory=dict)
+    """[Several domains](data.md#several-domains) by name, in the place of `data.train` and `data.test`."""
     columns: ColumnsConfig = field(default_factory=ColumnsConfig)
     train_split: str = "train"
     """Split of a Hugging Face dataset."""
@@ -211,7 +230,7 @@ class DataConfig:
     max_answer: PositiveInt = 1024
     """A row with a longer answer, among `answers` and `choices` too, is a bad row."""
     limit: PositiveInt | None = None
-    """Take only the first examples of the training set."""
+    """Take only the first examples of the training set, or of each of `data.domains`."""
     turns: Turns = Turns.all
     system: str | None = None
     """A system prompt, as text or as the path of a file, for the training, validation and test rows that have none."""
@@ -229,6 +248,15 @@ class DataConfig:
     def sources(self) -> list[str]:
         """The sources in `train`, always as a list."""
         return self.train if isinstance(self.train, list) else [self.train]
+
+    @property
+    def test_sources(self) -> list[str]:
+        """The sources in `test`, always as a list."""
+        return [self.test] if isinstance(self.test, str) else self.test or []
+
+    def domain_sources(self, split: str) -> dict[str, str]:
+        """Returns the `train` or `test` source of each domain that has one, by the domain's name."""
+        return {name: source for name, domain in self.domains.items() if (source := getattr(domain, split))}
 
 
 class DomainMetric(StrEnum):
@@ -282,7 +310,7 @@ class EvalConfig:
     enabled: bool = True
     """Off: `raft-ray run` ends without an evaluation; `raft-ray eval RUN` can take it later."""
     domain_rows: PositiveInt | None = None
-    """Test questions at most (a seeded subset); null takes all."""
+    """Test questions at most (a seeded subset), of each domain if there are several; null takes all."""
     domain_max_new_tokens: PositiveInt = 64
     """The first token limit of an answer. While more than a tenth of a model's answers are cut off, they are written
     again with four times the room, at most twice and up to 1,024 tokens or twice this limit."""
@@ -294,12 +322,15 @@ class EvalConfig:
     ifeval_samples: PositiveInt = 1
     """Answers to each IFEval prompt, whose mean counts. Several are sampled, each with its own seed, at
     `eval.temperature`, or at 0.7 where that is 0."""
-    mmlu: str | None = None
-    """Folder with MMLU's questions, `test*` and `dev*` files in JSONL or Parquet; null leaves MMLU out."""
-    mmlu_rows: PositiveInt | None = None
-    """MMLU questions (a seeded subset); null takes all."""
-    mmlu_shots: list[int] = field(default_factory=lambda: [0, 5])
-    """The numbers of few-shot examples. MMLU is measured once for each number."""
+    tasks: list[str] = field(default_factory=list)
+    """[Tasks of lm-eval](report.md#benchmarks) that every model takes, such as `[gsm8k,mmlu]`: names of tasks and
+    groups, or YAML files. They need `pip install 'raft-ray[tasks]'`."""
+    task_rows: PositiveInt | None = None
+    """Take only the first questions of each task, and of each task of a group, as lm-eval's `--limit` does."""
+    task_shots: NonNegativeInt | None = None
+    """The number of solved examples before each question. Null takes each task's own."""
+    task_chat: bool = False
+    """Ask the tasks in the model's chat template, as lm-eval's `--apply_chat_template` does."""
     general: str | None = None
     """Prompts for response length and drift: a file with `prompt` fields; null takes the 60 that are shipped."""
     general_rows: PositiveInt | None = None

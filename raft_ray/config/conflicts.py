@@ -12,6 +12,7 @@ from operator import attrgetter
 from raft_ray.config import (
     BestBy,
     Config,
+    Divergence,
     DomainMetric,
     Dtype,
     Keep,
@@ -23,6 +24,7 @@ from raft_ray.config import (
 )
 from raft_ray.config.keys import assigned
 from raft_ray.config.library_options import reserved_options
+from raft_ray.config.training_plan import is_url
 from raft_ray.system.hub import has_ending
 
 LARGEST_ADAPTER = 512
@@ -40,6 +42,8 @@ def conflicts(config: Config) -> Iterator[str]:
         _learners,
         _adapters,
         _answers,
+        _teachers,
+        _domains,
         _protections,
         _own_streams,
         _engines,
@@ -61,9 +65,8 @@ def _is_set(config: Config, key: str) -> bool:
 def _data(config: Config) -> Iterator[str]:
     """Yields conflicts in the settings for files, Ray, stage 1 and evaluation questions."""
     run, data, refine = config.run, config.data, config.refine
-    validation, shots = config.eval.validation, config.eval.mmlu_shots
+    validation = config.eval.validation
     trained = list(filter(has_ending, data.sources))  # Other sources have splits.
-    distinct = bool(shots) and min(shots) >= 0 and len(set(shots)) == len(shots)
     if not run.dir:
         yield "run.dir is empty; name a folder for the run"
     if "://" in run.dir:
@@ -72,11 +75,11 @@ def _data(config: Config) -> Iterator[str]:
         yield "run.storage is empty; name a folder or URI, or set run.storage=null for the run folder"
     if run.local_cpus is not None and run.ray_address is not None:
         yield "run.local_cpus is for a local Ray, run.ray_address joins a cluster; leave one of them out"
-    if _is_set(config, "data.test") and data.test in trained:
+    if set(data.test_sources) & set(trained):
         yield "$data.test: these are the training rows; name other questions, or $reset"
     if _is_set(config, "eval.validation") and validation in trained:
         yield "$eval.validation: these are the training rows; name other questions, or $reset"
-    if _is_set(config, "eval.validation") and validation == data.test:
+    if validation in data.test_sources:
         yield "$eval.validation: these are the test questions, which must not choose a model; name others, or $reset"
     if _is_set(config, "data.columns.answer") and data.columns.answer == data.columns.prompt:
         yield "$data.columns.answer: data.columns.prompt is the same; name another, or $reset"
@@ -88,8 +91,6 @@ def _data(config: Config) -> Iterator[str]:
         yield "$eval.domain_metric: needs an NLI model; name one in eval.entailment_model, or $reset"
     if _is_set(config, "refine.max_workers") and (refine.max_workers or 0) < refine.workers:
         yield "$refine.max_workers: below $refine.workers; raise it, or $reset"
-    if config.eval.enabled and config.eval.mmlu is not None and (not distinct):
-        yield f"eval.mmlu_shots={shots}: must be different numbers from 0 on, such as [0, 5]"
 
 
 def _evaluations(config: Config) -> Iterator[str]:
@@ -231,11 +232,49 @@ def _answers(config: Config) -> Iterator[str]:
             "$teacher.reference_dropout: another teacher ($teacher.path) cannot read the student's prompt in "
             "place of its own; leave teacher.path out, or $reset"
         )
-    if _is_set(config, "teacher.path") and rehearses and (not replays) and (config.teacher.path != original):
-        yield (
-            "$teacher.path: the student would rehearse another model's answers ($distill.rehearsal.rows); set "
-            "distill.rehearsal.rows=0, or $reset"
-        )
+
+
+def _teachers(config: Config) -> Iterator[str]:
+    """Yields conflicts among the teachers, their engine and the divergence."""
+    distill, teacher, plan = config.distill, config.teacher, config.plan
+    is_sampled = plan.table.divergence is Divergence.sampled
+    if is_sampled and distill.off_policy:
+        yield "$distill.divergence: needs sampled responses ($distill.off_policy); set distill.divergence=reverse"
+    if is_sampled and distill.tail_bucket:
+        yield "$distill.tail_bucket: $distill.divergence has no top K to leave a tail; $reset"
+    if is_sampled and plan.learners_score:
+        yield "$distill.divergence: needs teacher actors ($teacher.place); set teacher.place=own"
+    if _is_set(config, "teacher.engine") and plan.learners_score:
+        yield "$teacher.engine: needs teacher actors ($teacher.place); set teacher.place=own, or $reset"
+    if _is_set(config, "teacher.engine") and is_url(teacher.path):
+        yield "$teacher.engine: a server has its own engine ($teacher.path); $reset"
+    if teacher.api_key_env and not is_url(teacher.path):
+        yield "$teacher.api_key_env: is the key of a server; name its URL in teacher.path, or $reset"
+    if is_url(teacher.path) and config.run.earlier:
+        yield "$teacher.path: with $run.earlier it names the first run's base, which is no server; $reset"
+
+
+def _domains(config: Config) -> Iterator[str]:
+    """Yields an error message for each entry of `data.domains` that cannot be trained with the others."""
+    domains = config.data.domains
+    for name, domain in domains.items():
+        key = f"data.domains.{name}"
+        if not domain.train:
+            yield f"{key}.train is missing; name the domain's training rows"
+        if domain.teacher and config.plan.learners_score:
+            yield f"{key}.teacher: needs teacher actors ($teacher.place); set teacher.place=own"
+        if domain.teacher and config.teacher.reference_dropout:
+            yield f"{key}.teacher: cannot read the student's prompt; set teacher.reference_dropout=0"
+        if domain.api_key_env and not is_url(domain.teacher):
+            yield f"{key}.api_key_env: is the key of a server; name its URL in {key}.teacher, or leave it out"
+    shares = [domain.share for domain in domains.values() if domain.share]
+    total = round(sum(shares), 2)
+    if shares and len(shares) == len(domains) and not 0.99 <= total <= 1.01:
+        yield f"data.domains: their shares add up to {total:g}; make that 1, or leave one share out"
+    if len(shares) < len(domains) and total >= 1:
+        yield f"data.domains: the shares add up to {total:g}, which leaves no room for the other domains; lower them"
+    if shares and len(domains) > config.learner.global_batch_size:
+        yield f"$learner.global_batch_size: a step needs a row of each of the {len(domains)} domains; raise it"
 
 
 def _protections(config: Config) -> Iterator[str]:

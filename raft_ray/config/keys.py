@@ -11,8 +11,9 @@ import textwrap
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import fields, is_dataclass
 from enum import Enum
-from functools import cache
+from functools import cache, reduce
 from itertools import pairwise
+from operator import or_
 from types import NoneType, UnionType
 from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
@@ -75,7 +76,7 @@ def without_null(kind: Any) -> Any:
     """The type of a key's values other than null."""
     if NoneType not in get_args(kind):
         return kind
-    return next(each for each in get_args(kind) if each is not NoneType)
+    return reduce(or_, (each for each in get_args(kind) if each is not NoneType))
 
 
 def enum_of(kind: Any) -> type[Enum] | None:
@@ -144,13 +145,13 @@ _FOREIGN_NAMES = {
     "run.dir": "default_local_dir output_dir",
     "run.resume": "resume_from_checkpoint",
     "run.trackers": "logger report_to",
-    "teacher.path": "teacher_model teacher_model_name_or_path",
+    "teacher.path": "teacher_model teacher_model_name_or_path teacher_model_server_url",
 }
 """For each key, its names in TRL, verl and other libraries, which fuzzy matching would not find."""
 _AMBIGUOUS_NAMES = {
     "batch_size global_batch_size per_device_eval_batch_size": "eval.batch refine.batch rollout.batch_rows",
     "batch_size max_tokens_per_microbatch micro_batch_size": "teacher.tokens",
-    "model_name model_name_or_path": "teacher.path",
+    "base_url model_name model_name_or_path url": "teacher.path",
     "num_workers workers": "refine.workers rollout.actors teacher.actors",
     "max_completion_length max_response_length response_length": "refine.max_new_tokens eval.domain_max_new_tokens",
 }

@@ -13,7 +13,7 @@ from raft_ray.config.kinds import (
     PositiveFloat,
     PositiveInt,
 )
-from raft_ray.config.streams import Method, Response, Target
+from raft_ray.config.streams import Divergence, Method, Response, Target
 
 BUILTIN = "builtin"
 """The value of `distill.rehearsal.prompts` for the shipped prompts."""
@@ -167,11 +167,16 @@ class DistillConfig:
     """The softmax temperature T of teacher and student in the KL (Eqs. 8-10)."""
     top_k: PositiveInt = 512
     """K: how many of the teacher's tokens carry the target."""
+    divergence: Divergence = Divergence.forward
+    """The divergence on the training rows. Rehearsal keeps the forward KL."""
+    tail_bucket: bool = False
+    """Treat all tokens outside the teacher's top K as one more outcome. Otherwise both distributions are renormalised
+    over the top K, as in the paper."""
     balance: Balance = Balance.ema
     ema_beta: DecayRate = 0.9
     """β of the losses' moving averages."""
     fixed_lambda: NonNegativeFloat = 1.0
-    """λ of `distill.balance=fixed`; 0 trains without distillation."""
+    """λ of `distill.balance=fixed`, and of a table with prompts that have no answer. 0 trains without distillation."""
     max_lambda: PositiveFloat | None = None
     """Cap on λ: a student close to its teacher has a KL near 0, and the ratio explodes. Null is no cap."""
     off_policy: bool = False

@@ -32,7 +32,7 @@ from raft_ray.system.hub import COMMIT
 # on the way.
 _CHECKPOINT = {
     *("run.seed", "run.storage", "data.train", "data.limit", "learner.global_batch_size", "learner.optimizer"),
-    *("data.turns", "data.system", "data.teaches"),
+    *("data.turns", "data.system", "data.teaches", "data.domains"),
     *(f"model.{name}" for name in ("path", "adapter", "dtype", "thinking", "date")),
     *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy", "streams")),
     *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "split", "forms")),
@@ -65,9 +65,10 @@ _WITHOUT_EFFECT = {
         *("checkpoint_every", "checkpoint_minutes", "checkpoint_grace", "keep"),
     },
     "sync": {"backend", "checksum"},
+    "teacher": {"api_key_env", "engine"},
 }
 _HUB_REPO_TYPES = {
-    **dict.fromkeys(("path", "embedder", "entailment_model"), "model"),
+    **dict.fromkeys(("path", "teacher", "embedder", "entailment_model"), "model"),
     **dict.fromkeys(("train", "test", "validation", "prompts"), "dataset"),
 }
 """Maps the last part of each key that may hold a hub name to the repository type."""

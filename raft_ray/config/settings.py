@@ -27,7 +27,7 @@ from raft_ray.compat.added_keys import ADDED_AFTER_FORMAT_1, ADDED_KEYS
 from raft_ray.compat.formats import config_format, named_format
 from raft_ray.compat.old_keys import translate
 from raft_ray.compat.removed_keys import with_nearest_settings, without_removed_keys
-from raft_ray.config import Balance, Config, DistillConfig, Dtype, Loss, Method, ModelConfig, Target
+from raft_ray.config import Balance, Config, DataConfig, DistillConfig, Dtype, Loss, Method, ModelConfig, Target
 from raft_ray.config.keys import (
     hints,
     is_section,
@@ -134,9 +134,28 @@ def as_written(preset_or_path: str | Config, overrides: list[str] | None = None)
     layers = [(where, _without_measured_rate(values)) for where, values in layers]
     defaults = Config(model=ModelConfig(dtype=Dtype.auto))
     made = make(defaults, layers)
+    if made.data.domains:
+        _take_domain_sources(made.data, layers)
     if made.run.auto:
         made.run.auto = _left_to_choose(made, defaults, layers)
     return made
+
+
+def _take_domain_sources(data: DataConfig, layers: list[_Layer]) -> None:
+    """Sets `data.train` and `data.test` to the sources of `data.domains`, in the place of those of a preset.
+
+    An override of `data.test` wins, so that a run's model can be asked other questions.
+    """
+    given = [values.get("data") or {} for _, values in layers]
+    overrides = [each for each, (where, _) in zip(given, layers, strict=True) if not where and "domains" not in each]
+    first = next(place for place, each in enumerate(given) if "domains" in each)
+    sources = list(data.domain_sources("train").values())
+    for each in [*given[first + 1 :], *overrides]:
+        if each.get("train", sources) != sources and "domains" not in each:
+            raise ConfigError("data.train: data.domains names the training rows; leave it out, or set data.domains={}")
+    data.train = sources
+    if not any("test" in each for each in overrides):
+        data.test = list(data.domain_sources("test").values()) or None
 
 
 def _left_to_choose(config: Config, defaults: Config, layers: list[_Layer]) -> list[str]:

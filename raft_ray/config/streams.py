@@ -71,6 +71,20 @@ class Response(StrEnum):
     """The student samples it anew each time."""
 
 
+class Divergence(StrEnum):
+    """The distance between the teacher's next-token distribution q and the student's p (`distill.divergence`)."""
+
+    forward = "forward"
+    """The paper's KL(q ‖ p). The student covers all that the teacher may say, which transfers facts best."""
+    reverse = "reverse"
+    """KL(p ‖ q). The student gives up the tokens that the teacher finds unlikely."""
+    jsd = "jsd"
+    """The Jensen-Shannon divergence, which is symmetric and at most log 2."""
+    sampled = "sampled"
+    """The reverse KL, estimated from the sampled token alone at temperature 1. The teacher sends one number per
+    token."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class Stream:
     """Describes how a set of examples is batched, scored and weighted. Each of its losses is a mean over its rows."""
@@ -91,6 +105,13 @@ class Stream:
     """The weight of the KL on the responses."""
     balanced: bool = False
     """The weight of the KL is the balancer's λ instead. This is true of the user's table alone."""
+    divergence: Divergence = Divergence.forward
+    tail_bucket: bool = False
+    """The divergence has one more outcome, for all tokens outside the teacher's top K."""
+    holds_to_original: bool = False
+    """The original model scores the responses, even if another teacher is named."""
+    lacks_answers: bool = False
+    """Some examples are prompts alone, so that the cross-entropy cannot balance the KL."""
     front_load: float = 0.0
     """The share of a row's weight that favours its first tokens (`raft_ray.distill.losses.front_loaded`)."""
     teaches: bool = True

@@ -30,6 +30,15 @@ class TeacherPlace(StrEnum):
     between sampling and training. No other copy of the model, less overlap."""
 
 
+class TeacherEngine(StrEnum):
+    """The library that computes the targets of a teacher on the run's own devices (`teacher.engine`)."""
+
+    transformers = "transformers"
+    """A forward pass, in which the top K never leave the tensors. It is the faster one wherever both were timed."""
+    vllm = "vllm"
+    """A vLLM engine in each teacher actor, with tensor parallelism over `teacher.num_gpus` GPUs."""
+
+
 class ShowReference(StrEnum):
     """How the teacher is shown the reference answer (`teacher.reference`)."""
 
@@ -188,9 +197,13 @@ class TeacherConfig:
     actors: PositiveInt = 1
     """Teacher actors, each with a copy of the model."""
     path: str | None = None
-    """Another frozen teacher with the same vocabulary and end of turn, which reads its own chat template; null takes
-    the original model (the paper's choice), which is `model.path` with `model.adapter`. With `run.earlier`, it
-    names the model before all fine-tuning, which then writes the rehearsed texts too."""
+    """[Another teacher](methods.md#another-teacher) with the student's tokens: a model's folder or name, or the URL of
+    a server, such as `http://host:8000/v1`. Null takes the original model (the paper's choice), which is `model.path`
+    with `model.adapter`. With `run.earlier`, it names the model before all fine-tuning, which then writes the rehearsed
+    texts too."""
+    api_key_env: str | None = None
+    """The environment variable that holds the key of the server in `teacher.path`."""
+    engine: TeacherEngine = TeacherEngine.transformers
     template: str = "teacher_own"
     """A prompt file: a name under `configs/prompts/`, or a path. Fields: `{prompt}` `{answer}`. The paper's is
     `teacher`, with which a small model skips its working and cites the reference."""
@@ -324,10 +337,9 @@ class LearnerConfig:
     """Also save a checkpoint once this many minutes have passed since the last one, which bounds the work lost in a
     crash. Null is off."""
     checkpoint_grace: NonNegativeFloat = 120.0
-    """Seconds that Ctrl-C or SIGTERM waits for a checkpoint, if finished steps have none yet; 0 is off. It
-    needs a living Ray, so send SIGTERM to the driver alone. `ray job stop` kills the driver after the job's
-    RAY_JOB_STOP_WAIT_TIME_S: 3 by default, an hour with cluster/submit.sh. For a checkpoint above 8 GiB, the wait
-    grows in proportion."""
+    """Seconds that Ctrl-C or SIGTERM waits for a checkpoint, if finished steps have none yet; 0 is off. For a
+    checkpoint above 8 GiB, the wait grows in proportion. `ray job stop` kills the driver after the job's
+    RAY_JOB_STOP_WAIT_TIME_S: 3 by default, an hour with cluster/submit.sh."""
     keep: PositiveInt = 2
     """Checkpoints kept: the last ones."""
     max_restarts: NonNegativeInt = 2

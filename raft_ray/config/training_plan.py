@@ -8,14 +8,14 @@ the training is validated.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from copy import copy
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from raft_ray.config.common import Keep, ModelConfig
 from raft_ray.config.method import Balance, Loss, StreamConfig
-from raft_ray.config.streams import REHEARSED, Response, Stream
+from raft_ray.config.streams import DOMAIN, REHEARSED, Response, Stream
 from raft_ray.config.training import (
     LearnerConfig,
     LoraBase,
@@ -32,6 +32,26 @@ if TYPE_CHECKING:
 
 OWN_PREFIX = "own_"
 """Precedes the name of a user's stream, whose file and metrics then cannot replace those of the run."""
+
+
+def is_url(name: str | None) -> bool:
+    """Returns whether a teacher's name is the address of a server."""
+    return name is not None and name.lower().startswith(("http://", "https://"))
+
+
+@dataclass(frozen=True)
+class Teacher:
+    """Names a frozen model that scores responses."""
+
+    path: str | None = None
+    """A model's folder or name, or a server's URL. None is the original model."""
+    api_key_env: str | None = None
+    key: str = field(default="teacher.path", compare=False)
+    """The config key that names it, for messages."""
+
+    @property
+    def is_served(self) -> bool:
+        return is_url(self.path)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -81,6 +101,23 @@ class TrainingPlan:
     """The most tokens that a model may write for a prompt of any stream."""
     waits_for_nodes: bool
     """A role without room waits for an autoscaler."""
+    domain_teachers: Mapping[str, Teacher | None] = field(default_factory=dict)
+    """The own teacher of each of `data.domains`, or None for a domain that has the run's."""
+
+    def teacher_of(self, stream: str = DOMAIN, domain: str = "") -> Teacher:
+        """Returns the teacher of a stream's examples, or of the table's rows that belong to `domain`."""
+        if any(each.holds_to_original for each in self.streams if each.name == stream):
+            return Teacher()
+        own = self.domain_teachers.get(domain) if stream == DOMAIN else None
+        return own or Teacher(self.teacher.path, self.teacher.api_key_env)
+
+    @property
+    def teachers(self) -> list[Teacher]:
+        """The distinct teachers of all scored streams, beginning with the table's."""
+        scored = (stream.name for stream in self.streams if stream.scored)
+        return list(
+            dict.fromkeys(self.teacher_of(name, each) for name in scored for each in self.domain_teachers or [""])
+        )
 
     @property
     def table(self) -> Stream:
@@ -208,7 +245,7 @@ def plan_training(config: Config, streams: Sequence[Stream] = ()) -> TrainingPla
             loss=distill.loss,
             temperature=distill.temperature,
             top_k=distill.top_k,
-            balance=distill.balance,
+            balance=Balance.fixed if streams[0].lacks_answers else distill.balance,
             fixed_lambda=distill.fixed_lambda,
             ema_beta=distill.ema_beta,
             ema_lag=distill.ema_lag,
@@ -228,6 +265,12 @@ def plan_training(config: Config, streams: Sequence[Stream] = ()) -> TrainingPla
         longest_row=config.data.max_prompt + config.data.max_answer,
         longest_rollout=max(config.rollout.max_new_tokens, rehearsed, *(stream.max_new_tokens for stream in streams)),
         waits_for_nodes=config.run.wait_for_nodes,
+        domain_teachers={
+            name: Teacher(domain.teacher, domain.api_key_env, f"data.domains.{name}.teacher")
+            if domain.teacher
+            else None
+            for name, domain in config.data.domains.items()
+        },
     )
 
 
@@ -253,6 +296,8 @@ def configured_streams(config: Config) -> dict[str, Stream]:
         stressed=True,
     ).holding(1.0)
     pool = Stream(name="pool", rows=distill.pool.rows, cross_entropy=distill.pool.weight)
+    if not config.run.earlier:  # Otherwise `teacher.path` is the first run's base.
+        rehearsal, neighbours = (replace(stream, holds_to_original=True) for stream in (rehearsal, neighbours))
     return {stream.name: stream for stream in (table, rehearsal, neighbours, earlier, pool, *own)}
 
 
@@ -261,6 +306,7 @@ def _table(config: Config) -> Stream:
     stream = replace(distill.method.spec.table, rows=config.learner.global_batch_size)
     if not stream.scored or (distill.balance is Balance.fixed and distill.fixed_lambda == 0):
         return replace(stream, response=Response.none)
+    stream = replace(stream, divergence=distill.divergence, tail_bucket=distill.tail_bucket)
     if distill.off_policy:
         return replace(stream, response=Response.stored)
     return replace(stream, max_new_tokens=config.rollout.max_new_tokens)

@@ -64,7 +64,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (config.plan.uses_engines, sampling, "rollout. sync."),
         (config.plan.needs_rollouts, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
         (config.plan.needs_rollouts or config.keeps_answers, sampling, "rollout.temperature"),
-        (uses_kl, of_rows, "rollout.max_new_tokens"),
+        (uses_kl, of_rows, "rollout.max_new_tokens distill.divergence distill.tail_bucket"),
         (config.plan.needs_teacher, teacher, "teacher. distill.temperature distill.top_k"),
         (
             config.plan.shows_reference,
@@ -96,7 +96,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (config.data.teaches is not Teaches.auto, "data.teaches=knowledge or skill", "eval.table_rows"),
         (config.has_test, "data.test", "eval.domain_rows"),
         (asked.ifeval_rows != 0, "eval.ifeval_rows above 0", "eval.ifeval_samples"),
-        (asked.mmlu is not None, "eval.mmlu", "eval.mmlu_"),
+        (bool(asked.tasks), "eval.tasks", "eval.task_"),
         (asked.open is not None, "eval.open", "eval.open_"),
         (bool(asked.judges), "eval.judges", "eval.judge_"),
     ]

@@ -7,19 +7,22 @@ checked rows even if the source changes. The digest of a slice shows whether its
 import json
 import os
 import random
+import re
 import tempfile
 from array import array
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import islice
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
 from raft_ray.config import DataConfig, Turns
+from raft_ray.config.references import shown
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.contradictions import Contradictions
 from raft_ray.data.files.readers import SourceOffset
@@ -50,6 +53,7 @@ ROW_SCHEMA = pa.schema(
         "file": pa.string(),
         "unit": pa.string(),
         "teacher_context": pa.large_string(),
+        "domain": pa.string(),
     }
 )
 """The fields of a `Row`, without its index."""
@@ -87,6 +91,10 @@ class RowTable:
         """The number of rows with an accepted rewrite."""
         self.contexts = 0
         """The number of rows with a context for the teacher."""
+        self.unanswered = 0
+        """The number of rows without an answer."""
+        self.domains: dict[str, range] = {}
+        """The indices of each named domain's rows, which follow each other."""
         self.unread: Counter[str] = Counter()
         """For each unused field, the number of rows with a long text in it. Only each file's first rows count."""
         self.solutions: Counter[str] = Counter()
@@ -159,7 +167,11 @@ class RowTable:
             if _continues(before, row.messages):
                 self._later_turns.append(self._count)
             before = row.messages
+            if row.domain:
+                first = self.domains[row.domain].start if row.domain in self.domains else self._count
+                self.domains[row.domain] = range(first, self._count + 1)
             self._count += 1
+            self.unanswered += row.is_unanswerable
             self.fused += row.fused is not None
             self.rewrites += row.rewrite is not None
             self.contexts += row.teacher_context is not None
@@ -171,6 +183,10 @@ class RowTable:
         rest.bad = self.bad
         rest.write(row for row in self if row.index not in indices)
         return rest
+
+    def answered(self) -> RowTable:
+        """Returns the rows that have an answer, which is this table itself if all do."""
+        return self.without({row.index for row in self if row.is_unanswerable}) if self.unanswered else self
 
     def passes(self, check: Check) -> bool:
         """Returns whether `check` accepts every row."""
@@ -239,13 +255,20 @@ def _checked_rows(table: RowTable, check: Check) -> Iterator[Row | BadRow]:
 
 
 def read_table(
-    source: Source, config: DataConfig, *, split: Split, check: Check | None = None, thinking: bool = False
+    source: Source,
+    config: DataConfig,
+    *,
+    split: Split,
+    check: Check | None = None,
+    thinking: bool = False,
+    prompts_alone: bool = False,
 ) -> RowTable:
     """Reads and validates the rows of `source` in one pass, and returns them as a table.
 
     Args:
         check: an extra validator for each row.
         thinking: whether the reasoning of answers is trained on.
+        prompts_alone: whether a training row may lack an answer.
 
     Raises:
         DataError: if the source is missing, of an unknown kind or broken, or if `check_rows` rejects its rows.
@@ -256,23 +279,66 @@ def read_table(
     """
     table = RowTable()
     contradictions = Contradictions()
-    found = iterate(
-        source,
-        config,
-        split=split,
-        unread=table.unread,
-        check=check,
-        tally=table.tally,
-        thinking=thinking,
-        notices=table.notices,
-        solutions=table.solutions,
-    )
-    table.write(map(contradictions.add, found))
+
+    def found() -> Iterator[Row | BadRow]:
+        for domain, own in named_sources(source, config, split).items():
+            first, before = len(table), len(table) + len(table.bad)
+            placed = partial(_in_domain, domain, own, first)
+            rows = iterate(
+                own,
+                config,
+                split=split,
+                unread=table.unread,
+                check=check and partial(_check_placed, check, placed),
+                tally=table.tally,
+                thinking=thinking,
+                prompts_alone=prompts_alone,
+                notices=table.notices,
+                solutions=table.solutions,
+            )
+            yield from map(placed, rows)
+            if domain and len(table) + len(table.bad) == before:
+                raise DataError(f"data.{split}={own}: the data set is empty; add rows, or leave {domain} out")
+
+    table.write(map(contradictions.add, found()))
     if not (table or table.bad) and (reasons := describe_tally(table.tally)):
         raise DataError(f"data.{split}={source}: no example is left: {'; '.join(reasons)}; add rows to learn from")
     check_rows(table, table.bad, config, source, split)
     table.notices += filter(None, [*describe_tally(table.tally), contradictions.describe(table.__getitem__)])
     return table
+
+
+def named_sources(source: Source, config: DataConfig, split: Split) -> Mapping[str, Source]:
+    """Returns the parts of `source` by the name of their domain. A source without domains has the empty name.
+
+    Example:
+        >>> named_sources(["math/test.jsonl", "law/test.jsonl"], DataConfig(), "test")
+        {'math-test': 'math/test.jsonl', 'law-test': 'law/test.jsonl'}
+    """
+    if source == list((domains := config.domain_sources(split)).values()):
+        return domains
+    if split == "train" or isinstance(source, str) or len(set(source)) < 2:
+        return {"": source}
+    paths = {each: Path(shown(each)) for each in source}
+    names = [path.stem for path in paths.values()]
+    if len(set(names)) < len(names):
+        names = [f"{path.parent.name}-{path.stem}" for path in paths.values()]
+    names = [re.sub(r"\W+", "-", name).strip("-") for name in names]  # A dot would divide a measure's path.
+    if len(set(filter(None, names))) < len(names):
+        names = [f"{name}-{number}".strip("-") for number, name in enumerate(names, 1)]
+    return dict(zip(names, paths, strict=True))
+
+
+def _check_placed(check: Check, placed: Callable[[Row], Any], row: Row) -> None:
+    check(placed(row))
+
+
+def _in_domain(domain: str, source: Source, first: int, row: Row | BadRow) -> Row | BadRow:
+    """Returns a domain's row as the table has it, in which `first` good rows of other domains precede it."""
+    if not domain:
+        return row
+    row = replace(row, file=row.file or shown(source))
+    return replace(row, index=first + row.index, domain=domain) if isinstance(row, Row) else row
 
 
 def digest(row: Row) -> int:

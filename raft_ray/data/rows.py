@@ -69,6 +69,8 @@ class Row:
     """What `line` counts: `line` or `row`."""
     teacher_context: str | None = None
     """A text that the teacher reads in the place of the answer, and that the student never sees."""
+    domain: str = ""
+    """The name of its entry in `data.domains`, or of its source in a list of test sources. Otherwise it is empty."""
 
     @property
     def prompt(self) -> str:
@@ -77,7 +79,8 @@ class Row:
 
     @property
     def is_unanswerable(self) -> bool:
-        """Whether this is a test question without an answer, which the model should decline. It has no `answers`."""
+        """Whether the row has no `answers`. A model should decline such a test question, and only a teacher teaches
+        such a training row."""
         return not self.answer
 
     @property
@@ -116,6 +119,7 @@ def iterate(
     check: Check | None = None,
     tally: Counter[Tally] | None = None,
     thinking: bool = False,
+    prompts_alone: bool = False,
     notices: list[str] | None = None,
     solutions: Counter[str] | None = None,
 ) -> Iterator[Row | BadRow]:
@@ -126,7 +130,7 @@ def iterate(
     Args:
         unread: updated with counts of the fields whose passages were not used.
         check: an extra validator for each row.
-        tally, thinking: as for `ExampleReader`.
+        tally, thinking, prompts_alone: as for `ExampleReader`.
         notices: extended by a line for each table whose question and answer columns were inferred.
         solutions: updated with counts of the fields in `unread` that give the answer away.
 
@@ -137,7 +141,7 @@ def iterate(
     index, numbered, has_answers = 0, dict[str, bool](), False
     tally = Counter() if tally is None else tally
     solutions = Counter() if solutions is None else solutions
-    reader = ExampleReader(config, tally, is_test=split == "test", thinking=thinking)
+    reader = ExampleReader(config, tally, is_test=split == "test", thinking=thinking, prompts_alone=prompts_alone)
     # Validation data is read as the test split, but need not have the test data's configured columns.
     absent = _named(config.columns, split) if source == getattr(config, split) else {}
     notices = [] if notices is None else notices
@@ -185,7 +189,7 @@ def iterate(
                 break
         if index == limit:
             break
-    if index and not has_answers:
+    if index and not (has_answers or prompts_alone):
         raise DataError(
             f"data.{split}={source}: none of its rows has an answer field; add one, or name the fields to read with "
             "data.columns.prompt=NAME data.columns.answer=NAME"

@@ -13,6 +13,7 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Literal
 
@@ -152,6 +153,8 @@ class RunTables:
         source, stamps = self.written.get(name) or _source(config, name), _stamps(config, name)
         reader = self.old_reader if self.old_reader and _SOURCE_KEYS[name] not in self.named else read_table
         thinking = name == "train" and config.model.thinking
+        if reader is read_table and name == "train" and config.names_teacher:
+            reader = partial(read_table, prompts_alone=True)
         table = reader(source, config.data, split=_split(name), check=check, thinking=thinking)
         place = os.getcwd(), _working_folder_from(Path(config.run.dir))
         reading = Reading(table_keys(config, name), stamps, list(table.bad), table.notices, *place)

@@ -67,7 +67,9 @@ def stored_table(path: Path) -> RowTable:
 
 def _stored_rows(path: Path) -> Iterator[Row]:
     with _opened(path) as file:
-        batches = file.iter_batches(_BATCH, columns=ROW_SCHEMA.names, use_threads=False)
+        # Earlier releases stored no domain.
+        columns = [name for name in ROW_SCHEMA.names if name != "domain" or name in file.schema_arrow.names]
+        batches = file.iter_batches(_BATCH, columns=columns, use_threads=False)
         for index, record in enumerate(record for batch in batches for record in batch.to_pylist()):
             yield Row(index=index, **record)
 

@@ -18,6 +18,7 @@ class Tally(StrEnum):
     not_last = "earlier replies are context only; data.turns=all makes examples of them"
     marked_bad = "rows that `label` or `kto_tag` marks as bad are left out"
     unanswerable = "questions without an answer are left out"
+    prompts_alone = "prompts have no answer, and only the teacher teaches them; data.columns.answer=NAME names one"
     unsolved = "problems that stage 1 has not solved are left out"
     chosen = "preference rows give their `chosen` answer, and `rejected` is not used"
     thinking = "answers are trained with their reasoning as thinking"

@@ -1,8 +1,9 @@
 """Encodes training rows as the token ids that a method's student and teacher read."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache, partial
 
 from raft_ray import models
 from raft_ray.config import Config, OnBadRow, Target
@@ -10,15 +11,19 @@ from raft_ray.data import BadRow, Row, RowTable
 from raft_ray.distill.give_aways import give_away_tokens
 from raft_ray.errors import DataError
 from raft_ray.models.chat import Chat
-from raft_ray.models.locations import teacher_folder
+from raft_ray.models.locations import local_teacher
 from raft_ray.models.prompts import EncodedRow, EncodedRows, PromptEncoder, load_teacher_template
 from raft_ray.models.token_cache import TokenCache
 
 
-def make_encoder(config: Config, chat: Chat) -> PromptEncoder:
+def make_encoder(config: Config, chat: Chat, domain: str = "") -> PromptEncoder:
     """The prompt encoder of a run's method: with the teacher template where the teacher reads the answer, and the chat
-    template of a teacher that is another model."""
-    other = teacher_folder(config, "") if config.plan.uses_distillation else ""
+    template of a teacher that is another local model. `domain` names the rows' domain, which may have its own."""
+    other = (
+        local_teacher(config.plan.teacher_of(domain=domain).path, config.model)
+        if config.plan.uses_distillation
+        else None
+    )
     teacher = models.load_chat(other, config.model) if other else None
     return PromptEncoder(
         chat,
@@ -49,13 +54,18 @@ def encode(
     Raises:
         DataError: if a row does not fit the context.
     """
-    encoder, target = make_encoder(config, models.load_chat(folder, config.model)), config.target
-    encode_row = tokens.around(encoder) if tokens else encoder.row
+    chat, target = models.load_chat(folder, config.model), config.target
+
+    @cache
+    def encoder_of(domain: str) -> Callable[..., EncodedRow]:
+        encoder = make_encoder(config, chat, domain)
+        return tokens.around(encoder) if tokens else encoder.row
+
     encoded, unfit = EncodedRows(), []
     if config.plan.shows_reference and config.teacher.mask_give_aways:
-        encoded.give_aways = give_away_tokens(encoder.chat)
+        encoded.give_aways = give_away_tokens(chat)
     for row in rows:
-        answer = target_answer(row, target)
+        answer, encode_row = target_answer(row, target), encoder_of(row.domain)
         try:
             try:
                 found = encode_row(row.index, row.messages, answer, row.teacher_context)
@@ -90,14 +100,15 @@ def encode_rewordings(
     It keeps the index and the answer of its original row, unless `answers` has another answer for that index and
     question. `folder` is the original model's folder, or its chat template if that is loaded already.
     """
-    encoder = make_encoder(config, folder if isinstance(folder, Chat) else models.load_chat(folder, config.model))
+    chat = folder if isinstance(folder, Chat) else models.load_chat(folder, config.model)
+    encoder_of = cache(partial(make_encoder, config, chat))
     for index, questions in rewordings.items():
         row = rows[index]
         for question in questions:
             messages = [*row.messages[:-1], {"role": "user", "content": question}]
             answer = (answers or {}).get(index, {}).get(question) or target_answer(row, config.target)
             with suppress(DataError):
-                yield encoder.row(index, messages, answer, row.teacher_context)
+                yield encoder_of(row.domain).row(index, messages, answer, row.teacher_context)
 
 
 def target_answer(row: Row, target: Target) -> str:

@@ -34,11 +34,15 @@ def give_away_tokens(chat: Chat) -> list[list[int]]:
 def without_give_aways(sample: Sample, table: Mapping[int, EncodedRow]) -> Sample:
     """Returns `sample` with the table's give-away tokens masked, except the words of the row's own answer.
 
-    Rows of other streams are left as they are, since their teacher reads nothing that the student does not.
+    Rows of other streams, and prompts without an answer, are left as they are, since their teacher reads nothing that
+    the student does not.
     """
     sample_id = sample.trajectory.info.sample_id
     row = row_in_epoch(table, sample_id.row, sample_id.epoch)
-    if not (isinstance(table, EncodedRows) and table.give_aways and row.stream == DOMAIN):
+    if (
+        not (isinstance(table, EncodedRows) and table.give_aways and row.stream == DOMAIN)
+        or row.teacher_prompt == row.prompt
+    ):
         return sample
     wanted = set(row.answer)
     masked = [token for spellings in table.give_aways if wanted.isdisjoint(spellings) for token in spellings]

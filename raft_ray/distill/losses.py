@@ -12,7 +12,9 @@ from functools import partial
 import torch
 from torch import Tensor
 
-from raft_ray.config import Loss
+from raft_ray.config import Divergence, Loss
+from raft_ray.config.streams import TABLE, Stream
+from raft_ray.distill.divergences import token_divergences
 from raft_ray.distill.head_products import CHUNK_SIZE, prefers_sparse, selected_logits, sum_over_chunks
 from raft_ray.distill.own_loss import own_token_losses
 from raft_ray.models.head import Head
@@ -72,7 +74,7 @@ def topk_kl(
         tensor(0.1308)
     """
     weight = token_weights(mask)
-    return _weighted_kl(temperature, student_logits, teacher_ids, teacher_logprobs, weight, weight)[0]
+    return _weighted_kl(TABLE, temperature, student_logits, teacher_ids, teacher_logprobs, weight, weight)[0]
 
 
 def topk_kl_from_hidden(
@@ -121,21 +123,24 @@ def measured_kl(
     temperature: float,
     chunk_size: int = CHUNK_SIZE,
     loss_weight: Tensor | None = None,
+    stream: Stream = TABLE,
 ) -> Tensor:
     """Computes the top-K KL loss and two diagnostics. See `topk_kl_from_hidden` for the other arguments.
 
     Args:
         loss_weight: [n] float. Replaces `token_weight` in the loss only, so that the drift stays in nats per token.
+        stream: says which divergence takes the place of the forward KL, and whether it has a bucket for the tail.
 
     Returns:
         [3] float32: the loss, the same KL at T = 1 (drift), and the student's probability of the teacher's tokens
         (mass). Only the loss has a gradient.
     """
     weights = token_weight, token_weight if loss_weight is None else loss_weight
-    if not prefers_sparse(head, teacher_ids.shape[-1]):
-        kl = partial(_weighted_kl, temperature)
+    if _needs_all_logits(stream) or not prefers_sparse(head, teacher_ids.shape[-1]):
+        kl = partial(_weighted_kl, stream, temperature)
         return sum_over_chunks(kl, head, chunk_size, hidden, teacher_ids, teacher_logprobs, *weights)
-    loss, drift = _selected_kl(temperature, selected_logits(head, hidden, teacher_ids), teacher_logprobs, *weights)
+    selected = selected_logits(head, hidden, teacher_ids)
+    loss, drift = _selected_kl(stream, temperature, selected, teacher_logprobs, *weights)
     with torch.no_grad():
         counted = token_weight.nonzero()[:, 0]
         sample, weight = counted, token_weight[counted]
@@ -147,7 +152,13 @@ def measured_kl(
     return torch.stack([loss, drift, mass])
 
 
+def _needs_all_logits(stream: Stream) -> bool:
+    """Returns whether a stream's divergence reads the student's probabilities, and not only their ratios."""
+    return stream.tail_bucket or stream.divergence is Divergence.sampled
+
+
 def _weighted_kl(
+    stream: Stream,
     temperature: float,
     logits: Tensor,
     teacher_ids: Tensor,
@@ -160,7 +171,9 @@ def _weighted_kl(
     The diagnostics are the same KL at temperature 1, and the student's probability of the teacher's top-K tokens.
     """
     selected = logits.gather(-1, teacher_ids.long())
-    loss, drift = _selected_kl(temperature, selected, teacher_logprobs, token_weight, loss_weight)
+    if _needs_all_logits(stream):
+        selected = selected - logits.logsumexp(-1, keepdim=True)
+    loss, drift = _selected_kl(stream, temperature, selected, teacher_logprobs, token_weight, loss_weight)
     return torch.stack([loss, drift, _weighted_mass(logits, teacher_ids, teacher_logprobs, token_weight)])
 
 
@@ -173,24 +186,25 @@ def _weighted_mass(logits: Tensor, teacher_ids: Tensor, teacher_logprobs: Tensor
 
 
 def _selected_kl(
-    temperature: float, selected: Tensor, teacher_logprobs: Tensor, token_weight: Tensor, loss_weight: Tensor
+    stream: Stream,
+    temperature: float,
+    selected: Tensor,
+    teacher_logprobs: Tensor,
+    token_weight: Tensor,
+    loss_weight: Tensor,
 ) -> tuple[Tensor, Tensor]:
     """Returns the KL loss and the KL at temperature 1, from the student's logits [..., K] of the teacher's top K."""
     # A position that does not count may hold anything, NaN included: it must touch neither value nor gradient.
     keep = (token_weight != 0).unsqueeze(-1)
     teacher = torch.where(keep, teacher_logprobs.float(), 0.0)
     student = torch.where(keep, selected.float(), 0.0)
-    padded = teacher == -math.inf
-    # -1e9 has probability 0 as well, but avoids the NaN that subtracting two infinities gives.
-    teacher, student = (each.masked_fill(padded, -1e9) for each in (teacher, student))
 
     def kl(temperature: float, weight: Tensor) -> Tensor:
-        log_q, log_p = ((each / temperature).log_softmax(-1) for each in (teacher, student))
-        found = torch.nn.functional.kl_div(log_p, log_q, reduction="none", log_target=True).sum(-1)
+        found = token_divergences(stream.divergence, student, teacher, temperature, tail_bucket=stream.tail_bucket)
         # Where both agree, rounding would make it negative, and λ with it.
         return (weight * found).sum().clamp(min=0)
 
-    loss = temperature**2 * kl(temperature, loss_weight)
+    loss = kl(temperature, loss_weight)
     with torch.no_grad():
         return loss, kl(1.0, token_weight)
 

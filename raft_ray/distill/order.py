@@ -122,6 +122,8 @@ class RowOrder:
         chat_starts: the index of each chat's first row, if any chat has several. Chats then take the place of rows in
             the permutation and in `batch`, so that the turns of a chat are trained together and share their prefix.
         stream: the stream of its own rows.
+        mix: for each domain, its number of chats and how many of them a step takes. The domains follow each other in
+            the table. Each then has its own permutations, and the order lasts until all have had their `epochs`.
     """
 
     rows: int
@@ -133,6 +135,7 @@ class RowOrder:
     following: RowOrder | None = None
     chat_starts: Sequence[int] = field(default=(), repr=False)
     stream: Stream = TABLE
+    mix: Sequence[tuple[int, int]] = ()
 
     @property
     def chats(self) -> int:
@@ -165,7 +168,7 @@ class RowOrder:
     @property
     def steps_per_epoch(self) -> int:
         """The number of steps after which each of this order's own rows has been trained once."""
-        return -(-self.chats // self.batch) * self.stream.every
+        return -(-self._length(1) // self.batch) * self.stream.every
 
     @property
     def rows_per_step(self) -> int:
@@ -179,7 +182,7 @@ class RowOrder:
 
     @property
     def steps(self) -> int:
-        all_steps = -(-self.chats * self.epochs // self.batch) * self.stream.every
+        all_steps = -(-self._length(self.epochs) // self.batch) * self.stream.every
         return all_steps if self.max_steps is None else min(all_steps, self.max_steps)
 
     def done(self, step: int) -> dict[str, int]:
@@ -200,14 +203,50 @@ class RowOrder:
 
     def _position(self, step: int) -> int:
         """Returns the index at which `step` begins in the shuffled data of all epochs, capped at that data's length."""
-        return min(-(-step // self.stream.every) * self.batch, self.chats * self.epochs)
+        return min(-(-step // self.stream.every) * self.batch, self._length(self.epochs))
+
+    def _length(self, epochs: int) -> int:
+        """Returns the number of positions after which each chat has been taken `epochs` times at least."""
+        if not self.mix:
+            return self.chats * epochs
+        return self.batch * max(-(-chats * epochs // taken) for chats, taken in self.mix)
+
+    def _chat_at(self, position: int) -> tuple[int, int]:
+        """Returns the epoch and the index of the chat at a position."""
+        step, slot = divmod(position, self.batch)
+        first = 0
+        for chats, taken in self.mix or [(self.chats, self.batch)]:
+            if slot < taken:
+                epoch, offset = divmod(step * taken + slot, chats)
+                return epoch, first + int(_permutation(chats, self.seed, epoch, self.first + first)[offset])
+            first, slot = first + chats, slot - taken
+        raise ValueError(f"the mix {self.mix} does not fill a batch of {self.batch}")
 
     def _rows_at(self, position: int) -> list[SampleId]:
-        epoch, offset = divmod(position, self.chats)
-        chat = int(_permutation(self.chats, self.seed, epoch, self.first)[offset])
+        epoch, chat = self._chat_at(position)
         starts = self.chat_starts or range(self.rows)
         end = starts[chat + 1] if chat + 1 < self.chats else self.rows
         return [SampleId(epoch, self.first + row) for row in range(starts[chat], end)]
+
+
+def mix_domains(chats: Sequence[int], shares: Sequence[float | None], batch: int) -> list[tuple[int, int]]:
+    """Returns the `RowOrder.mix` of domains with these numbers of `chats`. It is empty if none has a share.
+
+    Domains without a share divide the rest by their sizes. Each domain gets at least one place in a batch.
+
+    Example:
+        >>> mix_domains([900, 100, 300], [0.5, None, None], 16)
+        [(900, 8), (100, 2), (300, 6)]
+    """
+    if not any(shares):
+        return []
+    rest = 1 - sum(filter(None, shares))
+    unshared = sum(count for count, share in zip(chats, shares, strict=True) if not share)
+    wanted = [batch * (share or rest * count / unshared) for count, share in zip(chats, shares, strict=True)]
+    taken = [1] * len(chats)
+    for _ in range(batch - len(chats)):
+        taken[int(np.argmax(np.subtract(wanted, taken)))] += 1
+    return list(zip(chats, taken, strict=True))
 
 
 def balanced_shards(tokens: list[int], ranks: int) -> list[list[int]]:

@@ -11,7 +11,6 @@ rows, so sampled responses are kept only with `sync.max_staleness` above 0, wher
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 import numpy as np
@@ -47,13 +46,13 @@ class ReusingTeacher:
 
     def __init__(self, model: Any, plan: TrainingPlan, table: Mapping[int, EncodedRow], identity: Any) -> None:
         self._model, self._plan, self._table, self._identity = model, plan, table, identity
-        self._score = partial(score, model, top_k=plan.objective.top_k)
         self._known: dict[_Key, TopK] = {}
         self._groups = {(row.row, row.response): group for group in stored_groups(plan, table) for row in group}
         self._free_tokens = _room(plan.objective) - sum(len(response) for _, response in self._groups)
 
-    def __call__(self, trajectories: Sequence[Trajectory]) -> list[TopK]:
-        """Returns the targets of each trajectory, in order."""
+    def __call__(self, trajectories: Sequence[Trajectory], top_k: int | None = None) -> list[TopK]:
+        """Returns the targets of each trajectory, in order. `top_k` replaces the plan's K for sampled responses."""
+        top_k = self._plan.objective.top_k if top_k is None else top_k
         keys = [self._key(each) for each in trajectories]
         for key in keys:
             if key and key not in self._known and key in self._groups:
@@ -65,7 +64,7 @@ class ReusingTeacher:
             [each.token_ids for each in missing.values()],
             scoring_tokens(self._plan.teacher, self._model),
         )
-        found |= zip(missing, self._score(prompts, responses, tokens=tokens), strict=True)
+        found |= zip(missing, score(self._model, prompts, responses, top_k=top_k, tokens=tokens), strict=True)
         for place in missing:
             if (key := keys[place]) and len(key[1]) <= self._free_tokens:
                 ids, logprobs, mass = found[place]

@@ -22,12 +22,13 @@ Shapes: B sequences, L padded tokens, n predicting positions of all rows in one 
 """
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, NamedTuple
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.autograd.graph import save_on_cpu
@@ -246,7 +247,9 @@ class Student(nn.Module):
         if part.responses is None or part.targets is None:
             return torch.stack([sft, *torch.zeros(MEASURES - 1, device=sft.device)])
         at = part.responses
-        kl = measured_kl(next(hidden), head, *part.targets, at.weight, self.temperature, chunk, at.loss_weight)
+        kl = measured_kl(
+            next(hidden), head, *part.targets, at.weight, self.temperature, chunk, at.loss_weight, part.stream
+        )
         return torch.cat([sft[None], kl])
 
     def hidden(self, batch: MicroBatch) -> list[Tensor]:
@@ -349,17 +352,27 @@ def make_micro_batches(
     batches = []
     for group in groups:
         replies = None if responses is None else [responses[i] for i in group]
-        shared = share_prompt and replies is not None and bool(rows[group[0]].answer)
+        shared = share_prompt and replies is not None and any(rows[i].answer for i in group)
         pack: Callable[..., MicroBatch] = _pack_tree if as_trees else partial(_pack, shared=shared)
         batch = pack([rows[i] for i in group], replies, total, front_load=stream.front_load)
         if samples is not None:
-            # A copy: the object store's memory is read-only.
-            ids = torch.cat([torch.from_numpy(samples[i].teacher_ids.copy()) for i in group])
-            batch.targets = ids, torch.cat([torch.from_numpy(samples[i].teacher_logprobs.copy()) for i in group])
+            batch.targets = _joined_targets([samples[i] for i in group])
         batch.stream = stream
         batch.answer_lengths = tuple((rows[i].row, len(rows[i].answer)) for i in group)
         batches.append(batch)
     return batches
+
+
+def _joined_targets(samples: Sequence[Sample]) -> tuple[Tensor, Tensor]:
+    """Concatenates the samples' targets. Those of a teacher that gives fewer tokens than another are padded."""
+    kept = max(sample.teacher_ids.shape[1] for sample in samples)
+
+    def joined(parts: Iterable[np.ndarray], padding: float) -> Tensor:
+        padded = [np.pad(part, ((0, 0), (0, kept - part.shape[1])), constant_values=padding) for part in parts]
+        return torch.from_numpy(np.concatenate(padded))
+
+    ids = joined((sample.teacher_ids for sample in samples), 0)
+    return ids, joined((sample.teacher_logprobs for sample in samples), -math.inf)
 
 
 def join_streams(batches: Sequence[MicroBatch], tokens: int) -> MicroBatch | None:
@@ -429,10 +442,14 @@ def _pack(
     answers: list[tuple[int, Sequence[int]]] = []
     replies: list[tuple[int, Sequence[int]]] = []
     positions = []
-    sequences = [[*row.prompt, *row.answer[:-1]] for row in rows if row.answer or responses is None]
+    sequences: list[list[int]] = []
+    for row in rows:
+        end = len(row.prompt) - 1
+        answers.append((len(sequences), range(end, end + len(row.answer))))
+        if row.answer or shared or responses is None:
+            sequences.append([*row.prompt, *row.answer[:-1]])
     for b, row in enumerate(rows):
         end = len(row.prompt) - 1
-        answers.append((b, range(end, end + len(row.answer))))
         if responses is None:
             continue
         response = responses[b]
@@ -454,6 +471,6 @@ def _pack(
         count, length = batch.input_ids.shape
         batch.attention = torch.ones(length, length, dtype=torch.bool).tril().repeat(count, 1, 1, 1)
         for b, row in enumerate(rows):
-            prompt, second = len(row.prompt), len(row.prompt) + len(row.answer) - 1
+            prompt, second = len(row.prompt), len(row.prompt) + len(row.answer[:-1])
             batch.attention[b, 0, second:, prompt:second] = False
     return batch

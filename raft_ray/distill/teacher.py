@@ -25,6 +25,9 @@ from raft_ray.models.prompts import EncodedRow, row_in_epoch
 PADDING = 256
 """Tokens of padding in a forward pass at most: a further pass costs less than more of them."""
 
+OWN_TOKEN = 0
+"""As K, it asks for the log-probability of the response's own token in the place of the likeliest ones."""
+
 TopK = tuple[np.ndarray, np.ndarray, float]
 """The teacher's targets for one response: `(ids [L, K] int32, log-probabilities at temperature 1 [L, K] float16, mean
 top-K mass)`."""
@@ -67,10 +70,14 @@ def targets(model: Any, pairs: Sequence[Pair], top_k: int) -> list[TopK]:
     Args:
         model: a causal model in evaluation mode.
         pairs: the teacher's prompt and the response, for each row.
-        top_k: K, which is capped at the vocabulary size.
+        top_k: K, which is capped at the vocabulary size, or `OWN_TOKEN`.
     """
     head, lengths = Head.of(model), [len(response) for _, response in pairs]
-    top = top_logprobs(predicting_hidden(model, pairs), head, min(top_k, head.rows))
+    hidden_nD = predicting_hidden(model, pairs)
+    if top_k == OWN_TOKEN:
+        top = own_logprobs(hidden_nD, head, torch.tensor([token for _, response in pairs for token in response]))
+    else:
+        top = top_logprobs(hidden_nD, head, min(top_k, head.rows))
     top_ids, top_values = (each.cpu() for each in top)
     return [
         (ids.numpy(), values.to(torch.float16).numpy(), float(values.exp().sum(-1).mean()))
@@ -95,7 +102,7 @@ def score(
         model: a causal model in evaluation mode.
         prompts: the teacher's prompts.
         responses: [L] int32 token ids each, L ≥ 1, appended to the prompts verbatim.
-        top_k: K, which is capped at the vocabulary size.
+        top_k: K, which is capped at the vocabulary size, or `OWN_TOKEN`.
         tokens: the limit of padded tokens per forward pass.
     """
     pairs = [(list(prompt), response.tolist()) for prompt, response in zip(prompts, responses, strict=True)]
@@ -120,3 +127,12 @@ def top_logprobs(hidden_nD: Tensor, head: Head, kept: int) -> tuple[Tensor, Tens
         ids.append(top.indices.to(torch.int32))
         values.append(top.values)
     return torch.cat(ids), torch.cat(values)
+
+
+def own_logprobs(hidden_nD: Tensor, head: Head, tokens_n: Tensor) -> tuple[Tensor, Tensor]:
+    """Returns the given token of each position, [n, 1] int32, and its log-probability, [n, 1] float32."""
+    ids_n1, size = tokens_n.to(hidden_nD.device)[:, None], chunk_positions(head, on_gpu=hidden_nD.is_cuda)
+    chunks = zip(hidden_nD.split(size), ids_n1.split(size), strict=True)
+    return ids_n1.to(torch.int32), torch.cat(
+        [head.logits(part).log_softmax(-1).gather(-1, ids) for part, ids in chunks]
+    )

@@ -98,9 +98,9 @@ def given_trajectories(batch: RolloutBatch, table: Mapping[int, EncodedRow], ver
     """
     made = []
     for each in batch.sample_ids:
-        end = table[0].answer[-1]  # Every answer that no token limit has cut off ends with this token.
+        end = table[0].answer[-1:]  # Every answer that no token limit has cut off ends with this token.
         answer = np.asarray(table[each.row].response or table[each.row].answer, dtype=np.int32)
-        made.append(Trajectory(SampleInfo(each, version, len(answer), bool(answer[-1] != end), ""), answer))
+        made.append(Trajectory(SampleInfo(each, version, len(answer), bool(end and answer[-1] not in end), ""), answer))
     return made
 
 

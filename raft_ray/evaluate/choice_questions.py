@@ -1,25 +1,22 @@
-"""Tokenises the multiple-choice questions of the domain and of MMLU, and scores the choices that a model makes."""
+"""Tokenises the domain's multiple-choice questions, and scores the choices that a model makes."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
 from raft_ray.config import DomainMetric
 from raft_ray.data import Row
-from raft_ray.evaluate.mmlu import LETTERS, Mmlu, lettered, scores
 from raft_ray.evaluate.questions import Questions
 from raft_ray.models.chat import Chat
-from raft_ray.models.likelihood import Choices, Chosen, encode_pair
+from raft_ray.models.likelihood import Choices, Chosen
 
+LETTERS = "ABCDEFGHIJ"
 _BY_LETTER = "Answer with the letter of the right choice."
 
 
-def encode_choices(asked: Questions, chat: Chat, mmlu_shots: Iterable[int]) -> dict[str, list[Choices]]:
-    """Tokenises all multiple-choice questions, by part: `choice`, `letter`, and `N-shot` for MMLU."""
-    parts = encode_domain(asked.domain, chat) if asked.choices else {}
-    if asked.mmlu is not None:
-        parts |= {f"{count}-shot": encode_mmlu(asked.mmlu, chat.tokenizer, count) for count in mmlu_shots}
-    return parts
+def lettered(question: str, choices: Sequence[str]) -> str:
+    """Returns the question with its choices, a line each, behind letters."""
+    return "\n".join([question, *(f"{letter}. {choice}" for letter, choice in zip(LETTERS, choices, strict=False))])
 
 
 def encode_domain(rows: Sequence[Row], chat: Chat) -> dict[str, list[Choices]]:
@@ -49,21 +46,11 @@ def encode_domain(rows: Sequence[Row], chat: Chat) -> dict[str, list[Choices]]:
     return parts
 
 
-def encode_mmlu(mmlu: Mmlu, tokenizer: Any, shots: int) -> list[Choices]:
-    """Tokenises each MMLU question, after `shots` solved examples, and its answer letters, as lm-eval does."""
-    questions = []
-    for question in mmlu.test:
-        prompt, letters = mmlu.prompt(question, shots), LETTERS[: len(question.choices)]
-        pairs = [encode_pair(tokenizer, prompt, f" {letter}") for letter in letters]
-        questions.append(Choices(pairs[0][0], [ids for _, ids in pairs], [1] * len(pairs)))
-    return questions
-
-
 def choice_scores(asked: Questions, chosen: Mapping[str, Sequence[Chosen]], metric: DomainMetric) -> dict[str, Any]:
-    """Returns a model's multiple-choice results, from what it has `chosen` in each part of `encode_choices`.
+    """Returns a model's multiple-choice results, from what it has `chosen` in each part of `encode_domain`.
 
     `domain` has a grade for each question, by measure. `too_long` counts truncated domain questions, if accuracy is
-    measured by choices. `mmlu` has the scores by number of shots.
+    measured by choices.
     """
     measures = {
         "choice": ("choice", "by_sum"),
@@ -80,14 +67,7 @@ def choice_scores(asked: Questions, chosen: Mapping[str, Sequence[Chosen]], metr
     }
     shortened = {part: sum(one.shortened for one in some) for part, some in chosen.items()}
     counts = "choice" if metric is DomainMetric.auto else metric.value
-    mmlu = asked.mmlu
     return {
         "domain": grades,
         "too_long": {"domain": shortened[counts]} if counts in shortened else {},
-        "mmlu": mmlu
-        and {
-            part: scores(mmlu.test, [one.by_sum for one in some]) | {"shortened": shortened[part]}
-            for part, some in chosen.items()
-            if part.endswith("-shot")
-        },
     }

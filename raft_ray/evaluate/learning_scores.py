@@ -29,6 +29,14 @@ def accuracy_part(correct: Sequence[bool]) -> dict[str, Any]:
     return {"accuracy": fmean(correct), "n": len(correct), "correct": list(correct)}
 
 
+def domains_part(questions: Sequence[Row], correct: Sequence[bool]) -> dict[str, Any]:
+    """Returns the `accuracy_part` of each named domain, given whether each of the `questions` was answered rightly."""
+    grades: dict[str, list[bool]] = {}
+    for row, is_right in zip(questions, correct, strict=True):
+        grades.setdefault(row.domain, []).append(is_right)
+    return {name: accuracy_part(own) for name, own in grades.items() if name}
+
+
 def text_part(score: TextScore, values: Sequence[float]) -> dict[str, Any]:
     """Returns the mean of each question's score from 0 to 1, with its 95% interval, under the score's name."""
     found = estimate([values])

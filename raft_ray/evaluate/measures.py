@@ -12,12 +12,12 @@ from dataclasses import dataclass, replace
 from enum import Enum, Flag, auto
 from typing import Any
 
-from raft_ray.compat.old_evaluations import REVERSE_QUESTIONS
+from raft_ray.compat.old_evaluations import OWN_MMLU, REVERSE_QUESTIONS
 from raft_ray.config.score_names import TextScore
 from raft_ray.maths.stats import wilson
 
 VARIANT = "*"
-"""Stands for the variant in the path and texts of a measure that is taken several times, such as MMLU's `5-shot`."""
+"""Stands for the variant in the path and texts of a measure that is taken several times, such as a task's name."""
 
 
 class Direction(Enum):
@@ -130,7 +130,7 @@ class Measure:
         return self.part(block).get(self.grades, []) if self.grades else []
 
     def variants(self, blocks: Iterable[Mapping[str, Any]]) -> dict[str, Measure]:
-        """Returns a `Measure` for each variant of this metric, such as MMLU's `5-shot`, that any model was scored on.
+        """Returns a `Measure` for each variant of this metric, such as a task, that any model was scored on.
 
         `blocks` holds each model's scores in `eval.json`. The path must contain the placeholder `VARIANT`.
         """
@@ -139,7 +139,7 @@ class Measure:
         return {variant: self.for_variant(variant) for block in blocks for variant in _descend(block, parent)}
 
     def for_variant(self, variant: str) -> Measure:
-        """Returns a copy of this metric for one variant, such as `5-shot`, with a key such as `mmlu 5-shot`."""
+        """Returns a copy of this metric for one variant, such as `gsm8k`, with a key such as `tasks gsm8k`."""
         group, column = self.heading
         return replace(
             self,
@@ -181,6 +181,16 @@ MEASURES: list[Measure] = [
         grades="correct",
         sample="{n:,} domain questions ({metric})",
         optional=False,
+        of_domain=True,
+    ),
+    Measure(
+        name="domains",
+        path="domains.*.accuracy",
+        label="accuracy on *",
+        heading=("Domain", "*"),
+        interval=wilson_interval,
+        grades="correct",
+        sample="{n:,} questions of *",
         of_domain=True,
     ),
     Measure(
@@ -359,15 +369,29 @@ MEASURES: list[Measure] = [
         optional=False,
         shown=Shown.REPORT,
     ),
+    Measure(**OWN_MMLU, interval=wilson_interval),
     Measure(
-        name="mmlu",
-        path="mmlu.*.accuracy",
-        label="MMLU *",
-        heading=("MMLU", "*"),
-        interval=wilson_interval,
-        grades="correct",
+        name="tasks",
+        path="tasks.*.score",
+        label="*",
+        long_label="*",
+        heading=("lm-eval", "*"),
+        interval=stored_interval,
+        grades="scores",
         relative=True,
-        sample="{n:,} MMLU questions *",
+        sample="{n:,} questions of * ({metric})",
+    ),
+    Measure(
+        name="task_values",
+        path="task_values.*.value",
+        label="*",
+        long_label="*",
+        heading=("lm-eval", "*"),
+        direction=Direction.LEVEL,
+        notation=Notation.NUMBER,
+        relative=True,
+        sample="{n:,} texts of * ({metric})",
+        shown=Shown.EVERYWHERE & ~(Shown.VERDICT | Shown.COMPARE),
     ),
     Measure(
         name="open",
@@ -444,7 +468,7 @@ def all_measures() -> list[Measure]:
 def measures_in(output: Shown, blocks: Iterable[Mapping[str, Any]] = ()) -> list[Measure]:
     """Returns the metrics that are displayed in `output`, such as the terminal or the report.
 
-    A metric with variants, such as MMLU's 0-shot and 5-shot, appears once for each variant found in `blocks`, the
+    A metric with variants, such as the tasks of lm-eval, appears once for each variant found in `blocks`, the
     models' scores in `eval.json`.
     """
     blocks = list(blocks)
@@ -477,8 +501,8 @@ def find_measure(key: str) -> Measure | None:
     """Returns the measure that has this key in `compare.json`, or None.
 
     Example:
-        >>> find_measure("mmlu 5-shot").path
-        'mmlu.5-shot.accuracy'
+        >>> find_measure("tasks gsm8k").path
+        'tasks.gsm8k.score'
     """
     common, _, variant = key.partition(" ")
     for measure in all_measures():
@@ -502,7 +526,7 @@ def explanations(blocks: Iterable[Mapping[str, Any]]) -> list[str]:
 def values_by_name(block: Mapping[str, Any]) -> dict[str, Any]:
     """Converts a model's scores in `eval.json` to a dict keyed by metric name.
 
-    Each value is a number, a mapping from variants such as `5-shot` to numbers, or None if it was not measured.
+    Each value is a number, a mapping from variants such as `gsm8k` to numbers, or None if it was not measured.
     """
     values: dict[str, Any] = {}
     for measure in all_measures():

@@ -24,7 +24,6 @@ from raft_ray.errors import DataError
 from raft_ray.evaluate.answers import Answers
 from raft_ray.evaluate.facts_kept import FactSet
 from raft_ray.evaluate.ifeval import IfevalPrompt, load_prompts
-from raft_ray.evaluate.mmlu import Mmlu, load_mmlu
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.table_questions import is_reworded, original_rows
 from raft_ray.storage.files import home
@@ -67,13 +66,12 @@ def chat_of(question: OpenQuestion, answers: Sequence[str]) -> Messages:
 
 @dataclass(frozen=True)
 class Questions:
-    """The questions that every model is evaluated on: domain, IFEval, general, MMLU and open-ended."""
+    """The questions that every model is evaluated on: domain, IFEval, general and open-ended."""
 
     domain: list[Row]
     """The answerable test questions."""
     ifeval: list[IfevalPrompt]
     general: list[str]
-    mmlu: Mmlu | None = None
     open: list[OpenQuestion] = field(default_factory=list)
     earlier: list[Row] = field(default_factory=list)
     """The test questions of the runs that this one continues (`run.earlier`)."""
@@ -122,14 +120,21 @@ def load_questions(config: Config, test_rows: list[Row] | None) -> Questions:
     unanswerable = [row for row in test_rows or [] if row.is_unanswerable]
     reworded = list(filter(is_reworded, answerable))
     return Questions(
-        subset(reworded or answerable, asked.domain_rows, seed),
+        [row for rows in by_domain(reworded or answerable).values() for row in subset(rows, asked.domain_rows, seed)],
         load_prompts(asked.ifeval_rows, seed),
         subset(general_prompts(asked.general), asked.general_rows, seed),
-        load_mmlu(asked.mmlu, asked.mmlu_rows, seed, asked.mmlu_shots) if asked.mmlu is not None else None,
         subset(load_open_questions(asked.open), asked.open_rows, seed) if asked.open is not None else [],
         recall=subset(original_rows(answerable), asked.domain_rows, seed) if reworded else [],
         unanswerable=subset(unanswerable, asked.domain_rows, seed),
     )
+
+
+def by_domain(rows: Iterable[Row]) -> dict[str, list[Row]]:
+    """Groups rows by the name of their domain, which is empty for a run that names none."""
+    found: dict[str, list[Row]] = {}
+    for row in rows:
+        found.setdefault(row.domain, []).append(row)
+    return found
 
 
 def taught_table(config: DataConfig, train: RowTable | None, earlier: Sequence[TaughtRow]) -> list[Row]:

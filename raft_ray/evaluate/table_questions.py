@@ -137,11 +137,12 @@ def question_source(config: Config, questions: Sequence[Row]) -> dict[str, str |
 
 
 def _shuffled_chats(table: RowTable, config: DataConfig) -> list[list[range]]:
-    """Returns, for each distinct chat in the order of their hashes, the row indices of each of its copies."""
+    """Returns, for each distinct answered chat in the order of their hashes, the row indices of each of its copies."""
     hashes = [text_hash(" ".join(str(chat).lower().split())) for chat in table.chats()]
     copies = defaultdict(list)
     for start, end in pairwise([*table.chat_starts(config), len(table)]):
-        copies[hashes[end - 1]].append(range(start, end))
+        if not (table.unanswered and table[end - 1].is_unanswerable):
+            copies[hashes[end - 1]].append(range(start, end))
     return [copies[key] for key in sorted(copies)]
 
 

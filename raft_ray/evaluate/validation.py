@@ -187,6 +187,10 @@ def validation_rows(
             if held:
                 return rest, held
         held, alike = _held_out(config, train)
+        if not held:
+            raise ConfigError(
+                f"eval.every={asked.every}: too few rows have an answer; name questions in eval.validation"
+            )
         if 2 * len(alike) > len(train):
             repeats = ", with those that repeat its questions" if len(alike) > len(held) else ""
             raise ConfigError(
@@ -227,7 +231,7 @@ def _held_out(config: Config, train: RowTable) -> tuple[list[Row], set[int]]:
     chosen: list[int] = []
     whole_chats = set()
     for chat in random.Random(f"validation {config.run.seed}").sample(range(len(starts)), min(wanted, len(starts))):
-        if len(chosen) < wanted:
+        if len(chosen) < wanted and not train[starts[chat]].is_unanswerable:
             chosen += turns(chat)
             whole_chats.add(str(train[chosen[-1]].messages))
     repeating = {bisect(starts, index) - 1 for index, chat in enumerate(train.chats()) if str(chat) in whole_chats}

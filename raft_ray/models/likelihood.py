@@ -2,8 +2,7 @@
 
 The numbers are those of lm-eval's `loglikelihood`: the sum of the log-probabilities of a continuation's tokens after
 its context, without an end-of-turn token; a context that is too long loses tokens from its left. It is not lm-eval's
-`HFLM`, since that makes the logits of every position (measured on 16 MMLU questions with five examples and SmolLM2 on
-one core: 27 s instead of 20 s, and 1.3 GiB more), and stage 1's gap needs mean log-likelihoods besides.
+`HFLM`, since that makes the logits of every position, and stage 1's gap needs mean log-likelihoods besides.
 
 Shapes: B rows, L tokens, n = B·L positions, C positions of a chunk, V vocabulary.
 """
@@ -21,7 +20,7 @@ from raft_ray.models.head import Head, Pair, last_hidden, micro_batches, pad_rig
 from raft_ray.models.prefix_tree import build_tree, tree_depth, tree_groups, tree_hidden
 
 if TYPE_CHECKING:
-    from transformers import PreTrainedModel, PreTrainedTokenizerBase
+    from transformers import PreTrainedModel
 
 _Pass = tuple[torch.Tensor, dict[int, list[int]]]
 """A forward pass's hidden states [n, D], and by each pair's index the positions that predict its continuation."""
@@ -134,13 +133,6 @@ def mean_log_likelihoods(model: PreTrainedModel, pairs: Sequence[Pair], **option
     """Returns each continuation's mean log-likelihood per token. `options` are passed to `log_likelihoods`."""
     totals = log_likelihoods(model, pairs, **options)
     return [total / len(continuation) for total, (_, continuation) in zip(totals, pairs, strict=True)]
-
-
-def encode_pair(tokenizer: PreTrainedTokenizerBase, context: str, continuation: str) -> Pair:
-    """Token ids of a plain text and of what follows it, split where lm-eval splits them: spaces at the end of the
-    context belong to the continuation, and both are encoded together."""
-    before = tokenizer.encode(context.rstrip())
-    return before, tokenizer.encode(context + continuation)[len(before) :]
 
 
 def cut(context: list[int], continuation: list[int], limit: int) -> list[int]:

@@ -520,10 +520,13 @@ def vocabulary_size(folder: str, config: ModelConfig) -> int:
     return int(load_config(folder, config).get_text_config().vocab_size)
 
 
-def vocabulary_difference(folder: str, original: str, config: ModelConfig) -> str | None:
+def vocabulary_difference(folder: str, original: str, config: ModelConfig, *, any_padding: bool = False) -> str | None:
     """Describes how two models' vocabularies conflict, or returns None if their token ids mean the same.
 
     One may have extra tokens, such as a padding token.
+
+    Args:
+        any_padding: the heads may have different sizes, as long as each has a row for every token that they share.
 
     Raises:
         ModelError: if a tokenizer or config cannot be loaded.
@@ -531,7 +534,10 @@ def vocabulary_difference(folder: str, original: str, config: ModelConfig) -> st
     ours, theirs = (load_tokenizer(path, config).get_vocab() for path in (original, folder))
     own, other = (vocabulary_size(path, config) for path in (original, folder))
     both = ours.items() | theirs.items()
-    if own == other and (ours == theirs or len(both) == len(dict(both)) == len({id for _, id in both})):
+    are_alike = own == other or (
+        any_padding and max(id for _, id in ours.items() & theirs.items() or both) < min(own, other)
+    )
+    if are_alike and (ours == theirs or len(both) == len(dict(both)) == len({id for _, id in both})):
         return None
     found, wanted = f"{len(theirs)} tokens, head {other}", f"{len(ours)} tokens, head {own}"
     return f"its vocabulary ({found}) is not that of model.path ({wanted})"

@@ -15,7 +15,8 @@ from pathlib import Path
 
 import xxhash
 
-from raft_ray.config import ModelConfig, Sections
+from raft_ray.config import ModelConfig, Sections, TrainingPlan
+from raft_ray.config.training_plan import Teacher, is_url
 from raft_ray.errors import ModelError
 from raft_ray.models.adapter_folder import adapter_folder, base_name, is_adapter
 from raft_ray.models.builtin import BUILT_IN, builtin_folder
@@ -258,6 +259,15 @@ def is_here(name: str) -> bool:
 
 
 def teacher_folder(config: Sections, folder: str) -> str:
-    """Returns the teacher's folder or hub name: `teacher.path` if it is set, or else the original model's `folder`."""
-    path = config.teacher.path
-    return settled(given(path, config.model)) if path else folder
+    """Returns the folder or hub name of the model in `teacher.path`, or else the original model's `folder`."""
+    return local_teacher(config.teacher.path, config.model) or folder
+
+
+def local_teacher(path: str | None, model: ModelConfig) -> str | None:
+    """Returns the folder or hub name of a named teacher, or None for the original model and for a server."""
+    return settled(given(path, model)) if path and not is_url(path) else None
+
+
+def teacher_folders(plan: TrainingPlan, folder: str) -> dict[Teacher, str]:
+    """Returns the folder or hub name of each teacher that the teacher actors load. `folder` is the original model's."""
+    return {each: local_teacher(each.path, plan.model) or folder for each in plan.teachers if not each.is_served}

@@ -72,7 +72,13 @@ class EncodedRows(Mapping[int, EncodedRow]):
         """For a row with reworded questions, the indices of all its wordings, its own first."""
         self.give_aways: list[list[int]] = []
         """The token ids of each word that the teacher's targets leave out (`raft_ray.distill.give_aways`)."""
+        self.domain_rows: dict[str, range] = {}
+        """The indices of each domain's rows, if the table has several (`data.domains`)."""
         self.extend(rows)
+
+    def domain_of(self, row: int) -> str:
+        """Returns the name of a row's domain, which is empty if it has none."""
+        return next((name for name, rows in self.domain_rows.items() if row in rows), "")
 
     def add_wording(self, row: EncodedRow) -> None:
         """Appends `row` to the table as a paraphrase of the existing training example with the index `row.row`.
@@ -222,7 +228,7 @@ class PromptEncoder:
         while the question and the template stay whole.
         """
         chat = self.teacher or self.chat
-        if self.teacher_template is None:
+        if self.teacher_template is None or not reference:
             return chat.prompt(messages)
         room = self.context - self.max_new_tokens
         # Chat templates drop the thinking of earlier turns.
@@ -257,12 +263,13 @@ class PromptEncoder:
     def row(self, row: int, messages: Messages, target: str, context: str | None = None) -> EncodedRow:
         """Encodes a row's prompt and target, and the teacher's prompt if responses are scored.
 
-        A teacher that would read the target reads the row's `context` instead, if there is one.
+        A teacher that would read the target reads the row's `context` instead, if there is one. An empty
+        `target` leaves the row without a cross-entropy, and the teacher without an answer to read.
 
         Raises:
             DataError: if the row does not fit the context.
         """
-        prompt, answer = self.chat.prompt(messages), self.chat.turn(messages, target)
+        prompt, answer = self.chat.prompt(messages), self.chat.turn(messages, target) if target else []
         longest = max(len(answer), self.max_new_tokens)
         if len(prompt) + longest > self.context:
             raise DataError(

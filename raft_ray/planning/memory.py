@@ -49,6 +49,7 @@ from raft_ray.errors import ConfigError
 from raft_ray.models.adapters import adapted_layers
 from raft_ray.models.architectures import longest_sequence
 from raft_ray.models.head import Head
+from raft_ray.models.locations import teacher_folders
 from raft_ray.planning.learner_memory import PACKED_BYTES, LearnerBytes, learner_bytes
 from raft_ray.planning.live_memory import HostTensors, scoring_bytes, training_bytes
 from raft_ray.planning.model_sizes import NEEDS_VALUES, model_size, settle_meta_attention, student, student_size
@@ -238,7 +239,7 @@ def assemble_plan(
         "learner": _learner(training, held, passes),
         "teacher": Need(
             "teacher",
-            _teacher_weights(training, teacher),
+            sum(_teacher_weights(training, each) for each in _teacher_models(training, folder, teacher)),
             process=_process(training.teacher.num_gpus),
             activations=activations.teacher,
         ),
@@ -277,7 +278,11 @@ def _share_mapped_weights(training: TrainingPlan, folder: str, teacher: str, nee
     # With several ranks, rank 0 overwrites the weights of the others.
     if training.keeps_files_mapped and training.learner.num_workers == 1:
         mapping["learner"] = folder, training_dtype(training)
-    if training.uses_teachers and not training.teacher.num_gpus:
+    if (
+        training.uses_teachers
+        and not training.teacher.num_gpus
+        and teacher in _teacher_models(training, folder, teacher)
+    ):
         mapping["teacher"] = teacher, getattr(torch, training.model.dtype.value)
     files: dict[str, int] = {}
     for role, (name, dtype) in mapping.items():
@@ -544,6 +549,13 @@ def _lone_engine(training: TrainingPlan, folder: str) -> Need:
 def _with_gpu_cache(config: RolloutConfig, engine: Need, gpu_bytes: int) -> Need:
     """Returns an engine's need on a GPU. vLLM takes its share of the whole GPU, and fills it up with the KV cache."""
     return replace(engine, kv_cache=max(0, round(config.gpu_memory_utilization * gpu_bytes) - engine.weights))
+
+
+def _teacher_models(training: TrainingPlan, folder: str, teacher: str) -> set[str]:
+    """Returns the models that each teacher actor holds. `teacher` is the one that `teacher.path` stands for."""
+    return {
+        teacher if each == training.teacher_of() else own for each, own in teacher_folders(training, folder).items()
+    }
 
 
 def _teacher_weights(config: Sections, folder: str) -> int:

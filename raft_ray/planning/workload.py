@@ -64,3 +64,5 @@ class InputProfile:
     """Whether the rows are a domain's questions and answers, from which the model shall learn to answer new ones."""
     has_problems: bool = False
     """Whether the answers are results that must be worked out (`raft_ray.data.problems`)."""
+    lacks_answers: bool = False
+    """Whether most rows are prompts without an answer, which only a teacher teaches."""

@@ -26,9 +26,11 @@ from raft_ray.models.templates import asking
 from raft_ray.models.thinking import begins_with_thinking, without_thinking
 from raft_ray.refine.judges import Case, Judge, conversation, filter_cases, make_judges
 from raft_ray.refine.rewrite_prompts import rewrite_chat
-from raft_ray.refine.schema import CODE, OFF, THINKING, TOOL_CALL, VERBATIM, Candidate, RefinedRow
+from raft_ray.refine.schema import CODE, NO_ANSWER, OFF, THINKING, TOOL_CALL, VERBATIM, Candidate, RefinedRow
 from raft_ray.refine.screening import refusals
 
+KEPT_VERBATIM = (CODE, TOOL_CALL, THINKING, VERBATIM, NO_ANSWER)
+"""The results of `kept_verbatim`."""
 RETRY_TEMPERATURE = 0.8
 """With `refine.by_kind`, the least temperature of a further attempt. A colder one mostly repeats the refused text."""
 
@@ -64,7 +66,7 @@ class Refiner:
         for row in rows:
             row["refused"] = kept_verbatim(row["answer"], self.config) or row["refused"]
         for attempt in range(self.config.attempts):
-            if pending := [row for row in rows if row["refused"] not in (None, CODE, TOOL_CALL, THINKING, VERBATIM)]:
+            if pending := [row for row in rows if row["refused"] not in (None, *KEPT_VERBATIM)]:
                 self._rewrite_once(pending, attempt)
 
     def fuse(self, rows: list[RefinedRow]) -> None:
@@ -168,6 +170,8 @@ def kept_verbatim(answer: str, config: RefineConfig) -> str | None:
         >>> [kept_verbatim(answer, RefineConfig()) for answer in ("<think>Ferrum.</think>Fe", "Fe")]
         ['thinking', None]
     """
+    if not answer:
+        return NO_ANSWER
     if split_calls(answer)[1]:
         return TOOL_CALL
     if begins_with_thinking(answer):

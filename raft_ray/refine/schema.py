@@ -17,7 +17,7 @@ from typing import Any, TypedDict
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from raft_ray.config import Config, Target
+from raft_ray.config import Config, Response, Target
 from raft_ray.data import RowTable, Slice
 from raft_ray.data.files.sources import SUMMARY
 from raft_ray.errors import DataError, ResumeError, first_line
@@ -36,6 +36,8 @@ TOOL_CALL, THINKING = "tool_call", "thinking"
 """The `refused` reasons of rows that are skipped because the gold answer calls a tool or begins with thinking."""
 VERBATIM = "verbatim"
 """The `refused` reason of rows that are skipped for an address, a list, or a bare Yes or No (`refine.by_kind`)."""
+NO_ANSWER = "no_answer"
+"""The `refused` reason of prompts without an answer, which only a teacher teaches."""
 BELOW_TAU = "similarity"
 """The `refused` reason of rewrites that passed the guards but not the similarity threshold (Eq. 3)."""
 FAILED = "failed"
@@ -230,11 +232,13 @@ def with_refined_answers(rows: RowTable, folder: Path) -> RowTable:
 
 
 def with_targets(rows: RowTable, config: Config) -> RowTable:
-    """Returns the refined `rows` that a method trains on. Only one that trains on gold answers gets unsolved rows.
+    """Returns the refined `rows` that a method trains on. Only one that trains on gold answers gets unsolved rows,
+    and only one that samples for a teacher gets prompts without an answer.
 
     Raises:
         DataError: if no row is left.
     """
+    rows = rows if config.plan.table.response is Response.sampled else rows.answered()
     if not (config.refine.enabled and config.refine.solve) or config.target is Target.gold or rows.fused == len(rows):
         return rows
     if not rows.fused:

@@ -152,6 +152,9 @@ def unscored(methods: Blocks) -> list[str]:
         told.append(f"These models were scored by different versions of raft-ray or vLLM; {anew}.")
     shots = dict.fromkeys(shots for block in methods.values() for shots in block.get("mmlu") or {})
     cut = {f"mmlu.{n}.shortened": f"MMLU prompts ({n}) that were cut from the left to fit the context" for n in shots}
+    for part in ("tasks", "task_values"):
+        for task in dict.fromkeys(task for block in methods.values() for task in block.get(part) or {}):
+            cut[f"{part}.{task}.shortened"] = f"Prompts of {task} that were cut from the left to fit model.context"
     for key, text in {**UNSCORED, **cut}.items():
         counts = {name: count for name, block in methods.items() if (count := at(block, key)) is not None}
         if any(counts.values()):

@@ -29,7 +29,7 @@ from raft_ray.refine.schema import SUMMARY, part_files
 from raft_ray.report.refine_facts import Facts, Record, read_facts
 from raft_ray.report.words import in_order, shown_name
 from raft_ray.runs.measured_rate import read_rate
-from raft_ray.runs.records import EVALUATIONS
+from raft_ray.runs.records import EVALUATIONS, read_memory_kills
 from raft_ray.runs.trained import read_trained
 from raft_ray.storage.json_files import read_json, read_lines
 
@@ -87,6 +87,8 @@ class Run:
     """How well the main method's teacher follows the reference answer, if that was measured."""
     measured_rate: float | None = None
     """The main method's learning rate, if it was measured (`learner.measure_lr`)."""
+    memory_kills: list[str] = field(default_factory=list)
+    """A line for each time that Ray killed processes of the run for lack of memory."""
 
     def setting(self, key: str) -> Any:
         """`config.yaml`'s value of a dotted key, or None where it is not there.
@@ -132,6 +134,7 @@ def read_run(folder: Path) -> Run:
         config,
         metrics,
         trace,
+        memory_kills=read_memory_kills(folder),
         evaluations=each(lambda place: _read(place / EVALUATIONS, _MEANWHILE)),
         aside=each(_aside),
         refined=read_facts(folder / "refined", at(config, "refine.tau")),
@@ -288,7 +291,9 @@ _PARTS = {
         kinds=(_Dict[str, _shape("followed", "n", "share")] | None, None),
         correct=_List[StrictBool | StrictFloat],
     ),
-    "mmlu": _Dict[str, _shape("accuracy", "n", correct=_List[StrictBool])],
+    **dict.fromkeys(("domains", "mmlu"), _Dict[str, _shape("accuracy", "n", correct=_List[StrictBool])]),
+    "tasks": _Dict[str, _shape("score", "low", "high", "n", metric=StrictStr, scores=_List[StrictFloat])],
+    "task_values": _Dict[str, _shape("value", "n", metric=StrictStr)],
     "open": _shape(
         *("score", "n"),
         by_category=(_Dict[str, StrictFloat], {}),

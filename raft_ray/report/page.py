@@ -91,6 +91,7 @@ def sections(run: Run) -> list[Section]:
         ("Stage 1: refined answers", refinement(run.refined)),
         ("What a model wrote for training", written_samples(run.folder)),
         ("Time", time_parts(run)),
+        ("Processes that ran out of memory", [("advice", f"{line}.") for line in run.memory_kills]),
         ("Who worked when", timeline(run)),
         ("Weight distance", drawn(distance_figure(evaluation)) or no_distance),
         ("Answers to domain questions", answers(run.main, evaluation, "answers") or no_answers),

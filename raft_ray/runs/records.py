@@ -16,6 +16,8 @@ from raft_ray.runs.trackers import Outcome, Trackers, scalars_of
 from raft_ray.storage.files import writing
 from raft_ray.storage.json_files import append_lines, drop_steps, read_lines
 
+MEMORY_KILL = "killed for memory"
+"""The type of the event in which Ray kills processes of the run."""
 EVALUATIONS = "evaluations.jsonl"
 PHASES = (
     *("rollout", "teacher", "load", "dispatch"),  # of the other roles, which may overlap the learner's
@@ -191,6 +193,12 @@ def _trace(step: int, sample_id: SampleId, info: SampleInfo | None) -> dict[str,
         "rollout": info and info.rollout,
     }
     return line | ({"versions": info.versions} if info and info.versions else {})
+
+
+def read_memory_kills(run_dir: Path) -> list[str]:
+    """Returns the line of each event in which Ray killed processes of the run for lack of memory."""
+    lines = (line for _, line in read_lines(run_dir / "events.jsonl"))
+    return [str(line.get("text")) for line in lines if line.get("what") == MEMORY_KILL]
 
 
 def write_event(run_dir: Path, what: str, who: str, node: str, text: str) -> None:

@@ -29,12 +29,14 @@ from raft_ray.compat.added_keys import ADDED_KEYS, RELEASED_EXAMPLES_HASH
 from raft_ray.config import Config
 from raft_ray.evaluate.judged import load_judge_prompts
 from raft_ray.evaluate.questions import load_questions
+from raft_ray.evaluate.task_names import is_task_file
 from raft_ray.generation.named_models import generator_identity, model_config
 from raft_ray.models.locations import model_identity, source
 from raft_ray.refine.gap import gap_template
 from raft_ray.refine.rewrite_prompts import EXAMPLES
 from raft_ray.refine.roles import load_templates, models_used
 from raft_ray.runs.training_inputs import Inputs
+from raft_ray.storage.files import home
 from raft_ray.storage.hashing import text_hash
 
 if TYPE_CHECKING:
@@ -98,7 +100,7 @@ def evaluation_inputs(config: Config, test_rows: list[Row] | None) -> Inputs:
     inputs: Inputs = {
         "data.test": [(row.messages, row.answers, row.choices) for row in (*asked.domain, *asked.unanswerable)],
         "eval.general": asked.general,
-        "eval.mmlu": asked.mmlu,
+        "eval.tasks": [home(name).read_bytes() for name in filter(is_task_file, config.eval.tasks)],
         "eval.open": asked.open,
     }
     if config.eval.judges:

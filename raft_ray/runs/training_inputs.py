@@ -31,6 +31,7 @@ def training_inputs(config: Config) -> Inputs:
     `model.context` if it selects the rotary factors (`raft_ray.models.rope`).
     """
     named = {key: attrgetter(key)(config) for key in ("model.path", "model.adapter", "teacher.path")}
+    named |= {f"data.domains.{name}.teacher": domain.teacher for name, domain in config.data.domains.items()}
     folders = {key: home(name) for key, name in named.items() if name and home(name).is_dir()}
     # An adapter that is named as a model stands on the base that it names.
     identities = {

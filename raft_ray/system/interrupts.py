@@ -11,8 +11,9 @@ Processes of a local Ray end with this process, also where it ends at once: the 
 An interrupt can be lost: in a finalizer, whose exceptions Python drops, or in a library's bare `except`. So it is
 raised again every second, unless an exception is on its way: `finally` blocks and `__exit__` are left to finish.
 
-SIGTERM's line comes first, not last. `timeout`, Slurm and systemd send it to a local Ray's processes as well, and Ray
-may then end this one without a word, with status 1.
+`timeout`, Slurm and systemd send SIGTERM to every process of the job. Those of a local Ray are started with it blocked
+(`spared_by_sigterm`), so that they can still write a checkpoint. SIGTERM's line comes first, not last: a cluster that
+was joined may get the signal as well, and Ray then ends this process without a word, with status 1.
 """
 
 import contextlib
@@ -30,6 +31,16 @@ LIMIT = 60.0
 """The time limit for a graceful shutdown, in seconds."""
 _AGAIN = signal.SIGURG
 """The signal that makes the main thread re-raise a swallowed interrupt. It is otherwise unused and ignored."""
+
+
+@contextlib.contextmanager
+def spared_by_sigterm() -> Iterator[None]:
+    """Blocks SIGTERM for the processes that this thread starts in the block, and for all that those start."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 class Interrupts:

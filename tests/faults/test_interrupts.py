@@ -3,8 +3,10 @@
 import os
 import signal
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
+import psutil
 import pytest
 from interrupting import begun, interrupted, outliving
 from listener import Listener, Said, once
@@ -90,22 +92,28 @@ def test_sharded_learners_that_wait_for_samples_save_their_steps_without_taking_
     assert outcome(tmp_path / "run") == outcome(tmp_path / "whole")
 
 
-def test_no_checkpoint_is_waited_for_where_the_signal_ends_ray_as_well(
-    forks: None, make_config: MakeConfig, tmp_path: Path, socket_path: Path
-) -> None:
-    """As under `timeout`. Its actors still answer then."""
-    settings.save(make_config(tmp_path / "run", *KEYS, "distill.method=sft"), tmp_path / "config.yaml")
+def test_a_signal_to_every_process_of_the_job_leaves_a_checkpoint_and_no_process(make_config, tmp_path, socket_path):
+    """Slurm and systemd signal all processes, and `timeout` those of the driver's group."""
+    config = make_config(tmp_path / "run", *KEYS, "distill.method=sft")
+    settings.save(config, tmp_path / "config.yaml")
+    signalled = []
 
-    def end_all(_: Said) -> None:
-        os.killpg(driver.pid, signal.SIGTERM)
-        driver.wait(timeout=300)
+    def end_all(_):
+        signalled.extend([psutil.Process(driver.pid), *psutil.Process(driver.pid).children(recursive=True)])
+        for process in signalled:
+            with suppress(psutil.NoSuchProcess):
+                process.terminate()
+        listener.hears("interrupt")
 
-    with Listener(socket_path, once("learner-0", "forward", 1), end_all, side_by_side=True):
-        driver = begun("train", str(tmp_path / "config.yaml"), socket=socket_path, forked=True)
+    with Listener(socket_path, once("learner-0", "forward", 1), end_all, side_by_side=True) as listener:
+        driver = begun("train", str(tmp_path / "config.yaml"), socket=socket_path, forked=False)
         try:
             output, errors = driver.communicate(timeout=500)
         finally:
             driver.kill()
-    assert driver.returncode != 0
+    assert driver.returncode == 143
     assert "interrupted; go on with --resume" in errors
-    assert "for a checkpoint" not in output
+    assert "--resume goes on from step 2" in output
+    assert locate(config, tmp_path / "run").steps() == [2]
+    _, left = psutil.wait_procs(signalled, timeout=60)
+    assert [process.cmdline() for process in left if process.status() != psutil.STATUS_ZOMBIE] == []

@@ -1,6 +1,5 @@
 """Evaluation on a real Ray with a real vLLM engine: a tiny model, a perturbed copy, and the tiny model again."""
 
-import json
 import os
 import shutil
 import time
@@ -135,7 +134,7 @@ def test_every_model_is_measured_against_the_base(whole: Evaluated) -> None:
         assert block["drift"]["rows"] == block["length"]["n"] == 5
         assert block["drift"]["tokens"] == result["base"]["length"]["tokens_mean"] * 5
         assert set(block["domain"]["metrics"]) == {"contains", "exact"}
-        assert block["mmlu"] is None
+        assert "tasks" not in block
         assert set(block["weight_distance"]["layers"]) == {"0", "1", "embed", "other"}
         assert [set(answer) for answer in block["answers"]] == [{"prompt", "gold", "answer", "correct"}] * 2
         assert [set(answer) for answer in block["general_answers"]] == [{"prompt", "answer"}] * 2
@@ -256,9 +255,6 @@ def with_choices(ray_cluster: None, tmp_path_factory: pytest.TempPathFactory) ->
     """Of the base, a perturbed copy, and an adapter on the base, apart and merged."""
     folder = tmp_path_factory.mktemp("choices")
     config = _config(folder)
-    _write_mmlu(folder / "mmlu")
-    config.eval.mmlu = str(folder / "mmlu")
-    config.eval.mmlu_shots = [0, 2]
     config.eval.ifeval_rows = config.eval.general_rows = 2
     base = models.resolve(models.TINY)
     tuned = _perturbed(base, folder / "tuned", config)
@@ -268,7 +264,7 @@ def with_choices(ray_cluster: None, tmp_path_factory: pytest.TempPathFactory) ->
     return _evaluated(config, {"tuned": tuned, "base": base, "adapter": adapter, "merged": str(merged)}, rows)
 
 
-def test_choices_and_mmlu_are_measured_by_likelihood(with_choices: Evaluated) -> None:
+def test_choices_are_measured_by_likelihood(with_choices: Evaluated) -> None:
     config, rows, result = with_choices.config, with_choices.rows, with_choices.result
     for name in ("base", "tuned"):
         folder, domain = with_choices.folders[name], result[name]["domain"]
@@ -278,29 +274,8 @@ def test_choices_and_mmlu_are_measured_by_likelihood(with_choices: Evaluated) ->
         expected = [_most_likely(folder, config, row.prompt, row.choices or []) == row.answer for row in rows]
         assert domain["correct"] == expected
         assert all(answer["correct"] in (True, False) for answer in result[name]["answers"])
-        assert set(result[name]["mmlu"]) == {"0-shot", "2-shot"}
-        for block in result[name]["mmlu"].values():
-            assert block["n"] == len(block["correct"]) == 6
-            assert block["shortened"] == 0
-            assert set(block["subjects"]) == {"counting", "naming"}
     assert result["tuned"]["drift"]["kl"] > 0
     assert {"choices of base", "choices of tuned"} <= {stage for stage, _, _ in with_choices.seen}
-
-
-def _write_mmlu(folder: Path) -> None:
-    folder.mkdir()
-    for split, count in (("dev", 2), ("test", 3)):
-        rows = [
-            {
-                "question": f"{split} {number}?",
-                "choices": ["one", "two", "three"],
-                "answer": number % 3,
-                "subject": name,
-            }
-            for name in ("counting", "naming")
-            for number in range(count)
-        ]
-        (folder / f"{split}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
 
 
 def _most_likely(folder: str, config: Config, prompt: str, choices: list[str]) -> str:

@@ -1,46 +1,20 @@
-"""lm-eval's own run of a model on questions of local files, item by item, as JSON on the last line of stdout.
+"""lm-eval's own run of a model on IFEval's prompts in a local file, as JSON on the last line of stdout.
 
-    python tests/support/lm_eval_reference.py MODEL PROMPTS.jsonl MAX_NEW_TOKENS TEST.jsonl DEV.jsonl SUBJECT SHOTS...
+    python tests/support/lm_eval_reference.py MODEL PROMPTS.jsonl MAX_NEW_TOKENS
 
-IFEval's result is under `ifeval`, MMLU's under each number of shots. A program of its own: importing lm-eval's
-evaluator changes what a process has loaded. Everything is lm-eval's: the task's template is read from its package, and
-its HFLM and evaluator run it.
+Everything is lm-eval's: the task's template is read from its package, and its HFLM and evaluator run it.
 """
 
-import importlib.util
 import json
 import sys
-import types
 from pathlib import Path
 from typing import Any
 
 import yaml
 
 
-def main(model: str, prompts: str, max_new_tokens: str, test: str, dev: str, subject: str, *shots: str) -> None:
-    # lm-eval imports sacrebleu for translation scores; nothing here asks for one.
-    if importlib.util.find_spec("sacrebleu") is None:
-        sys.modules["sacrebleu"] = types.ModuleType("sacrebleu")
-    found = {number: mmlu(model, test, dev, subject, int(number)) for number in shots}
-    print(json.dumps({"ifeval": ifeval(model, prompts, int(max_new_tokens)), **found}))
-
-
-def mmlu(model: str, test: str, dev: str, subject: str, shots: int) -> dict[str, Any]:
-    folder = _tasks() / "mmlu" / "default"
-    config: dict[str, Any] = {
-        **yaml.safe_load((folder / "_default_template_yaml").read_text()),
-        **yaml.safe_load((folder / f"mmlu_{subject}.yaml").read_text()),
-        "dataset_kwargs": {"data_files": {"test": test, "dev": dev}},
-        "num_fewshot": shots,
-    }
-    del config["include"]
-    results, samples = _run(model, config)
-    return {
-        "accuracy": results["acc,none"],
-        "contexts": [sample["arguments"][0][0] for sample in samples],
-        "logprobs": [[float(one[0]) for one in sample["filtered_resps"]] for sample in samples],
-        "correct": [bool(sample["acc"]) for sample in samples],
-    }
+def main(model: str, prompts: str, max_new_tokens: str) -> None:
+    print(json.dumps(ifeval(model, prompts, int(max_new_tokens))))
 
 
 def ifeval(model: str, prompts: str, max_new_tokens: int) -> dict[str, Any]:

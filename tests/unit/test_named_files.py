@@ -32,7 +32,6 @@ FILES: dict[str, tuple[str, tuple[str, ...]]] = {
     "data.system": ("system.txt", ()),
     "eval.general": ("general.jsonl", ()),
     "eval.validation": ("rows.jsonl", ("eval.every=1", "eval.validation_ifeval_rows=0")),
-    "eval.mmlu": ("mmlu", ()),
     "eval.open": ("open.jsonl", ROLES),
     "eval.judge_prompt": ("prompt.txt", ROLES),
     "eval.open_prompt": ("prompt.txt", ROLES),
@@ -143,16 +142,6 @@ def test_rows_whose_path_cannot_be_followed_are_named_and_not_the_folder_that_ke
 ) -> None:
     name = f"{'x' * 300}.jsonl"
     assert _refusal(workspace, f"{key}={name}").startswith(f"{key}={name}: File name too long")
-
-
-@pytest.mark.parametrize("fault", FAULTS)
-@pytest.mark.parametrize("name", ["test.jsonl", "test.parquet"])
-def test_a_file_of_mmlu_that_cannot_be_read_is_named(name: str, fault: str, workspace: Path) -> None:
-    (workspace / "mmlu").mkdir()
-    FAULTS[fault](workspace / "mmlu" / name)
-    said = _refusal(workspace, "eval.mmlu=mmlu")
-    assert said.startswith("eval.mmlu")
-    assert "mmlu/test" in said or "no questions in test*.jsonl or test*.parquet" in said
 
 
 MODEL_FAULTS = [

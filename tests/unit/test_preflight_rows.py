@@ -273,11 +273,9 @@ def test_questions_beyond_a_benchmark_are_refused_before_the_run(tmp_path: Path)
         preflight(_tested(tmp_path, [QUESTION], "eval.ifeval_rows=542"))
 
 
-def test_mmlu_files_are_read_before_the_run(tmp_path: Path) -> None:
-    (tmp_path / "mmlu").mkdir()
-    (tmp_path / "mmlu" / "test.jsonl").write_text('{"question": "?"}\n')
-    with pytest.raises(DataError, match=r"line 1: choices is missing"):
-        preflight(_tested(tmp_path, [QUESTION], f"eval.mmlu={tmp_path}/mmlu"))
+def test_tasks_are_read_before_the_run(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=r"eval\.tasks: .*absent\.yaml: no such file"):
+        preflight(_tested(tmp_path, [QUESTION], f"eval.tasks=[{tmp_path}/absent.yaml]"))
 
 
 @pytest.mark.parametrize(

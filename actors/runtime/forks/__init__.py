@@ -33,6 +33,7 @@ from actors.runtime.cpu_settings import cpu_environment, takes_all_cores
 from actors.runtime.forks.preload import import_environment
 from actors.runtime.forks.worker_proxy import SCRIPTS_VARIABLE, SOCKET_VARIABLE
 from raft_ray.config import Config
+from raft_ray.system.interrupts import spared_by_sigterm
 from raft_ray.system.machine import cores
 from raft_ray.system.timeline import timed
 
@@ -81,14 +82,15 @@ class ForkServer:
         modules = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(_HERE.parents[2])]))
         self._for_gpus = for_gpus
         arguments = str(self._socket), str(os.getpid()), "gpu" if for_gpus else "cpu"
-        self._process = subprocess.Popen(
-            [sys.executable, "-P", "-m", f"{__name__}.server", *arguments],
-            env=import_environment(dict(os.environ) | variables | {"PYTHONPATH": modules}, for_gpus=for_gpus),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            process_group=0,  # Ctrl-C is for the driver, which still needs workers for a checkpoint.
-        )
+        with spared_by_sigterm():
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", "-m", f"{__name__}.server", *arguments],
+                env=import_environment(dict(os.environ) | variables | {"PYTHONPATH": modules}, for_gpus=for_gpus),
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                process_group=0,  # Ctrl-C is for the driver, which still needs workers for a checkpoint.
+            )
         atexit.register(self.stop)
 
     @contextmanager

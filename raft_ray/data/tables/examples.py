@@ -56,9 +56,13 @@ class ExampleReader:
     Args:
         is_test: the examples are questions, which keep their choices and need neither reasoning nor an answer.
         thinking: reasoning is trained on as thinking.
+        prompts_alone: a prompt without an answer is a training example, since a teacher is named.
     """
 
-    def __init__(self, config: DataConfig, tally: Counter[Tally], *, is_test: bool, thinking: bool) -> None:
+    def __init__(
+        self, config: DataConfig, tally: Counter[Tally], *, is_test: bool, thinking: bool, prompts_alone: bool = False
+    ) -> None:
+        self._needs_answer = not (is_test or prompts_alone)
         self._config, self._tally, self._is_test, self._thinking = config, tally, is_test, thinking
         self._system = system_prompt(config)
 
@@ -78,10 +82,13 @@ class ExampleReader:
         try:
             last, reader = self._last_example(record, columns, with_choices=self._is_test and not is_list)
         except Unusable:
-            if not (self._is_test and (prompt := unanswered_prompt(record, columns))):
+            if self._needs_answer or not (prompt := unanswered_prompt(record, columns)):
                 raise
+            self._tally[Tally.prompts_alone] += not self._is_test
             prompt = [each | {"content": tidy_cell(each["content"])} for each in prompt]
-            yield {"messages": self._with_system(prompt), "answer": "", "answers": [], "fused": None}
+            yield {"messages": self._with_system(prompt), "answer": "", "answers": [], "fused": None} | (
+                {} if self._is_test else self._teacher_context(record, columns)
+            )
             return
         chat = last["messages"]
         places = [at for at, message in enumerate(chat) if message["role"] == "assistant"]

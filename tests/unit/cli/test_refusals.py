@@ -95,7 +95,13 @@ run smoke distill.drift_budget=0.02 | distill.drift_budget | removed | distill.r
 run smoke distill.rehearsal.rows=9 distill.rehearsal.count=8 | distill.rehearsal.count=8 | distill.rehearsal.rows=9
 run smoke distill.rehearsal.rows=1 distill.rehearsal.prompts='' | distill.rehearsal.prompts is empty | self
 run smoke teacher.reference_dropout=0.5 teacher.path=./other | teacher.path=./other | teacher.reference_dropout=0.0
-run smoke distill.rehearsal.rows=1 teacher.path=./other | teacher.path=./other | another model's answers
+run smoke distill.divergence=sampled distill.tail_bucket=true | distill.tail_bucket=true | has no top K
+run smoke distill.divergence=sampled distill.method=opd distill.off_policy=true | needs sampled responses
+run smoke teacher.engine=vllm teacher.path=http://127.0.0.1:9/v1 | teacher.engine=vllm | has its own engine
+run smoke teacher.api_key_env=MY_KEY | teacher.api_key_env=MY_KEY | name its URL in teacher.path
+run smoke data.domains.a.test=a.csv data.domains.b.train=b.csv | data.domains.a.train is missing
+run smoke data.domains.a.train=a.csv data.train=b.csv | data.train: data.domains names the training rows
+run smoke data.domains.a.train=a.csv data.domains.a.share=0.4 | their shares add up to 0.4
     | distill.rehearsal.rows=0
 run smoke distill.method=sft run.baselines=[] distill.rehearsal.rows=2 rollout.batch_rows=3 | rollout.batch_rows=3
     | distill.rehearsal.rows=2
@@ -217,9 +223,7 @@ export compared out --format adapter | compared: is a comparison | such as compa
 compare baselines learner.lr=1e-3 | learner.lr: compare.grid names its values | compare.grid={}
 run smoke distill.method=sft distill.rehearsal.rows=2 run.baselines=[sft] | run.baselines: sft is distill.method as well
 eval random:small | model.path=random:small: unknown built-in model
-eval smoke eval.mmlu=folder eval.mmlu_shots=[] | eval.mmlu_shots=[]: must be different numbers from 0 on
-eval smoke eval.mmlu=folder eval.mmlu_shots=[5,5] | eval.mmlu_shots=[5, 5]: must be different
-eval smoke eval.mmlu=folder eval.mmlu_shots=[-1] | eval.mmlu_shots=[-1]: must be different
+eval smoke eval.mmlu=folder | unknown key eval.mmlu | it was removed | eval.tasks=[mmlu]
 """
 """What is wrong with the config alone."""
 

@@ -36,7 +36,7 @@ LACKING = [
     (Scope.TRAIN | Scope.EVALUATE, "absent", ["eval.every=2", "eval.general=absent.jsonl"]),
     (Scope.EVALUATE, "NO_SUCH_KEY", [ENDPOINT, "eval.judges=[big]"]),
     (Scope.EVALUATE, "absent", [ABSENT, "eval.judges=[big]"]),
-    (Scope.EVALUATE, "absent", ["eval.mmlu=./absent"]),
+    (Scope.EVALUATE, "absent", ["eval.tasks=[absent.yaml]"]),
     (Scope.EVALUATE, "no room", ["eval.general_max_new_tokens=9999"]),
 ]
 """The parts that need something which is not there, a piece of the refusal, and the keys that ask for it."""

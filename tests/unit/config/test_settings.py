@@ -270,7 +270,7 @@ def test_a_value_that_is_refused_is_told_with_the_file_that_set_it(workspace: Pa
 
 
 @pytest.mark.parametrize(
-    "override", ["learner.dropout=1", "learner.share_prompt=0", "learner.epochs=true", "eval.mmlu_shots=[true]"]
+    "override", ["learner.dropout=1", "learner.share_prompt=0", "learner.epochs=true", "compare.seeds=[true]"]
 )
 def test_a_number_is_not_taken_for_true_or_false_nor_the_other_way_round(override: str) -> None:
     assert re.match(rf"{override.partition('=')[0]}=\S+: takes ", refused(override))

@@ -56,7 +56,7 @@ def test_no_unused_key_turns_a_part_on_so_that_a_resumed_run_would_not_see_it(me
         ("distill.method=sdft refine.gap=false", "teacher.path=acme/other", "refine.gap=true"),
         (SFT, "sync.max_staleness=2", f"{REHEARSAL} distill.rehearsal.kind=replay_kl"),
         ("", "eval.validation_rows=7", "eval.every=5"),
-        ("", "eval.mmlu_rows=7", "eval.mmlu=mmlu"),
+        ("", "eval.task_rows=7", "eval.tasks=[mmlu]"),
         ("", "eval.judge_max_new_tokens=7", "eval.judges=[self]"),
     ],
 )

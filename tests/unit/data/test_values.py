@@ -8,12 +8,12 @@ from typing import Any
 import datasets
 import pyarrow as pa
 import pytest
+from raft_ray.evaluate.mmlu import load_mmlu
 
 from raft_ray.config import DataConfig
 from raft_ray.data import read_table
 from raft_ray.data.files.sources import records
 from raft_ray.errors import DataError
-from raft_ray.evaluate.mmlu import load_mmlu
 
 
 def values(source: Path | str, **keys: Any) -> list[str]:

@@ -30,7 +30,7 @@ from raft_ray.models import likelihood as module
 from raft_ray.models import rope
 from raft_ray.models.architectures import stray_window
 from raft_ray.models.head import Head, Pair, _choose_kernels, check_head
-from raft_ray.models.likelihood import Choices, choose, cut, encode_pair, log_likelihoods
+from raft_ray.models.likelihood import Choices, choose, cut, log_likelihoods
 
 SMALL = {"vocab_size": 61, "hidden_size": 32, "intermediate_size": 48, "num_hidden_layers": 1, "initializer_range": 0.5}
 FACTORS = {
@@ -199,15 +199,6 @@ def test_a_long_context_loses_its_left(model: PreTrainedModel) -> None:
     assert chosen.logprobs == pytest.approx(expected, abs=1e-4)
     with pytest.raises(ValueError, match="4 tokens leaves no context within 3"):
         cut([1, 2], [1, 2, 3, 4], 3)
-
-
-def test_spaces_at_the_end_of_a_context_belong_to_the_continuation(tiny_model: Path) -> None:
-    from transformers import AutoTokenizer
-
-    tokenizer = AutoTokenizer.from_pretrained(tiny_model)
-    context, continuation = encode_pair(tokenizer, "Answer:  ", "A")
-    assert tokenizer.decode(context) == "Answer:"
-    assert tokenizer.decode(continuation) == "  A"
 
 
 LIMITS = {"rope_theta": 1e4, "factor": 4.0, "original_max_position_embeddings": 32}

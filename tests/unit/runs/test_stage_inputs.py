@@ -29,7 +29,7 @@ def test_the_hashes_are_those_that_stored_runs_hold(tmp_path):
     assert hashed(stage_inputs.evaluation_inputs(config, test), repr) == {
         "data.test": "0aa80316b526",
         "eval.general": "ebac275bac94",
-        "eval.mmlu": "dc937b598926",
+        "eval.tasks": "4f53cda18c2b",
         "eval.open": "4f53cda18c2b",
         "eval.judge_prompt": "efe5bd4f2fe1",
         "eval.open_prompt": "a4e43ee12e9a",
