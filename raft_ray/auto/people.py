@@ -6,6 +6,7 @@ from pathlib import Path
 
 import yaml
 
+from raft_ray.auto.protection import has_long_answers
 from raft_ray.config import Method, Teaches
 from raft_ray.config.choices import Chooser
 from raft_ray.config.resume import stored_settings
@@ -27,6 +28,8 @@ SMALL_FAQ = 36
 MIN_POOL_ROWS = 16
 DOCUMENT_POOL_WEIGHT = 0.3
 """At full weight, the pool's first tokens take most of each step, and the student blends a document's sentences."""
+LONG_ANSWER_POOL_WEIGHT = 0.15
+"""A token of a long answer has a still smaller share of its row's loss than one of a sentence."""
 _QUOTED_REPLY = re.compile(
     r"(?i)\b(?:(?:do not|don['’]t|cannot|can['’]t) (?:know|answer|find)|not sure|unsure|not covered)\b"
     r"[^\"“\n]{0,80}\b(?:say|reply|answer|respond)\b[^\"“\n.]{0,20}[\"“]([^\"”$\n]{8,300})[\"”]"
@@ -61,6 +64,8 @@ def choose_refusal(chooser: Chooser, profile: InputProfile) -> None:
     values: dict[str, object] = {"distill.pool.rows": rows, "distill.pool.count": free, "distill.refusal": refusal}
     if profile.is_documents:
         values |= {"distill.pool.count": min(free, FREE_MESSAGES // 2), "distill.pool.weight": DOCUMENT_POOL_WEIGHT}
+    if has_long_answers(profile):
+        values["distill.pool.weight"] = LONG_ANSWER_POOL_WEIGHT
     chooser.propose(values, "The table has a domain of its own, in which the model admits what it was not taught")
     if config.distill.refusal is None and "distill.refusal" in config.run.auto and not earlier:
         chooser.lines.append(f"No refusal is shipped for the language '{profile.language}'; set distill.refusal")

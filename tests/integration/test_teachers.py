@@ -25,6 +25,7 @@ from raft_ray.distill.encoding import encode
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.trajectory import SampleInfo, Trajectory
 from raft_ray.errors import ModelError
+from raft_ray.serving.vllm_server import SERVER_MODULE
 from raft_ray.storage.json_files import read_lines
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
@@ -56,7 +57,7 @@ def teacher(tiny_model, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def server(teacher, tmp_path_factory):
-    command = [sys.executable, "-m", "vllm.entrypoints.cli.main", "serve", teacher, "--host", "127.0.0.1"]
+    command = [sys.executable, "-m", SERVER_MODULE, "--model", teacher, "--host", "127.0.0.1"]
     command += ["--dtype", "float32", "--enforce-eager", "--kv-cache-memory-bytes", str(2**27)]
     with serving([*command, "--distributed-executor-backend", "uni"], tmp_path_factory.mktemp("log") / "vllm") as url:
         yield url
