@@ -20,6 +20,7 @@ run:
     - distill.target
     - distill.off_policy
     - refine.solve
+    - refine.fuser
     - refine.may_omit
     - refine.tau
     - refine.attempts
@@ -94,8 +95,6 @@ run:
 
 refine:
   by_kind: true
-  # Fusion pays only with a stronger model than the student (refine.models).
-  fuser: none
   # The teacher's trial below says whether the reference is used.
   gap: false
 

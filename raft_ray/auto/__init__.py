@@ -6,6 +6,7 @@ teaching.py       tells knowledge from a skill
 new_questions.py  tells a domain set from a table to be memorised
 measurement.py    test questions from the table, and validation
 recipe.py         target, token limits, learning rate, batch size and passes
+fuser.py          a stronger teacher's part in stage 1
 people.py         the written messages, the pool and the refusal
 protection.py     rehearsal, neighbours and damping, which keep what the model knew
 row_limits.py     the context and the length of rewrites, in the other presets
@@ -68,6 +69,7 @@ def choose_settings(
         return []
     # These load torch, without which the command line starts.
     from raft_ray.auto.default_model import choose_model
+    from raft_ray.auto.fuser import choose_fuser
     from raft_ray.auto.input_profile import profile_inputs
     from raft_ray.auto.measurement import choose_held_out
     from raft_ray.auto.people import choose_refusal
@@ -94,6 +96,7 @@ def choose_settings(
         choose_model(chooser, lambda: machine or usable_machine())
     profile = profile_inputs(config, scope, tables)
     choose_teaching(chooser, profile)
+    chooser.propose({"refine.fuser": "none"}, "Fusion pays only with a stronger model than the student")
     choose_nli_models(chooser, profile)
     profile = choose_solving(chooser, profile, scope)
     profile = choose_held_out(chooser, profile)
@@ -109,6 +112,7 @@ def choose_settings(
     machine = machine or usable_machine()
     choose_placement(chooser, profile, machine, scope, suggests_model=suggests_model, planned=draft.config)
     choose_first_base(chooser)
+    choose_fuser(chooser, profile, machine, scope)
     choose_batches(chooser, profile)
     choose_rate(chooser, profile)
     config.run.auto = []

@@ -17,6 +17,8 @@ from raft_ray.config.kinds import (
 
 SELF = "self"
 """The name of the original model in a role."""
+TEACHER = "teacher"
+"""The name in `refine.models` that the preset `auto` gives to the model of `teacher.path`."""
 FALLBACK = "refine.fallback_model"
 """The name under which that model takes the role of the rewriter. No entry of `refine.models` can have it."""
 

@@ -21,6 +21,7 @@ from raft_ray.config.choices import DEVICE_KEYS, chooses_recipe
 from raft_ray.config.keys import assigned, typed
 from raft_ray.config.method import BUILTIN
 from raft_ray.config.references import at_commit, texts
+from raft_ray.config.refine import TEACHER
 from raft_ray.config.settings import names
 from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError
@@ -140,6 +141,8 @@ def keep_choices(config: Config) -> None:
         unchosen = frozenset() if has_gpus or chooses_recipe(config.run) else DEVICE_KEYS
         for key in set(config.run.auto) - unchosen:
             settings.set_value(config, key, attrgetter(key)(saved))
+        if "refine.fuser" in config.run.auto and saved.refine.fuser == TEACHER:
+            config.refine.models.setdefault(TEACHER, saved.refine.models[TEACHER])
         if config.data.teaches is Teaches.auto:  # The user may have spelled the default out.
             config.data.teaches = saved.data.teaches
         if (config.teacher.reference, saved.teacher.reference) == (ShowReference.auto, ShowReference.context):

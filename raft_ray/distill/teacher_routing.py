@@ -38,7 +38,8 @@ class TeacherRouter:
     def __init__(
         self, plan: TrainingPlan, table: EncodedRows, scorers: Mapping[Teacher, Scorer], vocabulary: int
     ) -> None:
-        self._plan, self._table, self._scorers, self._vocabulary = plan, table, scorers, vocabulary
+        self.scorers = scorers
+        self._plan, self._table, self._vocabulary = plan, table, vocabulary
         self._sampled = {stream.name for stream in plan.streams if stream.divergence is Divergence.sampled}
 
     def __call__(self, trajectories: Sequence[Trajectory]) -> list[TopK]:
@@ -51,7 +52,7 @@ class TeacherRouter:
             groups[self._plan.teacher_of(stream, self._table.domain_of(row)), top_k].append(place)
         found: dict[int, TopK] = {}
         for (teacher, top_k), places in groups.items():
-            scored = self._score(self._scorers[teacher], [trajectories[place] for place in places], top_k)
+            scored = self._score(self.scorers[teacher], [trajectories[place] for place in places], top_k)
             found |= zip(places, scored, strict=True)
         return [found[place] for place in range(len(trajectories))]
 

@@ -12,6 +12,7 @@ import numpy as np
 import pytest
 import ray
 import torch
+from listener import Listener, once
 from vllm_server import serving
 
 from actors.distill.teacher_actor import TeacherActor
@@ -183,10 +184,19 @@ def test_a_server_that_is_not_there_at_the_start_is_named(gate, make_config, tmp
         preflight(make_config(tmp_path, f"teacher.path={gate.url}"))
 
 
-def test_a_student_with_the_larger_head_trains(teacher, tiny_model, make_config, tmp_path):
+def test_a_student_with_the_larger_head_trains_and_the_actors_have_names(
+    teacher, tiny_model, make_config, tmp_path, socket_path
+):
     keys = [f"model.path={teacher}", f"teacher.path={tiny_model}", "distill.divergence=sampled", "learner.max_steps=3"]
-    train(make_config(tmp_path, *keys))
+    names = []
 
+    def look(_):
+        names.extend(actor["name"] for actor in ray.util.list_named_actors(all_namespaces=True))
+
+    with Listener(socket_path, once("learner-0", "forward", 1), look):
+        train(make_config(tmp_path, *keys))
+
+    assert {"rollout-0", "teacher-0"} <= {name.partition(" #")[0] for name in names}
     assert [0 < step["kl_loss"] < 1000 for step in lines(tmp_path / "metrics.jsonl")] == [True] * 3
 
 

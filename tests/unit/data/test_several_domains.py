@@ -2,12 +2,13 @@
 
 import json
 from collections import Counter
+from pathlib import Path
 
 import pytest
 
 from raft_ray.auto import choose_settings
 from raft_ray.checks.preflight import preflight
-from raft_ray.config import Method, Target, settings
+from raft_ray.config import DEFAULT_MODEL, Method, Target, settings
 from raft_ray.config.training_plan import Teacher
 from raft_ray.data.run_tables import RunTables
 from raft_ray.data.stored_rows import Reading, stored_table, write_table
@@ -16,6 +17,7 @@ from raft_ray.errors import DataError
 from raft_ray.evaluate.questions import load_questions
 from raft_ray.refine.schema import with_targets
 
+QUOTES = Path(__file__).parents[3] / "examples" / "quotes.csv"
 TWO = ["data.domains={sums: {train: sums.jsonl, test: sums_test.jsonl, share: 0.25}, law: {train: law.csv}}"]
 
 
@@ -102,3 +104,22 @@ def test_auto_distils_prompts_alone_into_an_adapter_and_rehearses(tiny_model):
     assert config.learner.lora.rank
     assert config.distill.rehearsal.rows
     assert (config.eval.every, config.eval.table_rows, config.learner.measure_lr) == (0, 0, False)
+
+
+@pytest.mark.parametrize(
+    ("teacher", "keys", "fuser"),
+    [(DEFAULT_MODEL, [], "teacher"), (DEFAULT_MODEL, ["refine.fuser=none"], "none"), ("null", [], "none")],
+)
+def test_auto_has_a_larger_teacher_solve_what_the_student_cannot(teacher, keys, fuser, workspace):
+    keys = ["model.path=random:tiny", f"teacher.path={teacher}", f"data.train={QUOTES}", "run.dir=run", *keys]
+    config = settings.load("auto", keys)
+    choose_settings(config)
+    (workspace / "run").mkdir()
+    settings.save(config, workspace / "run" / "config.yaml")
+    resumed = settings.load("auto", [*keys, "run.resume=true"])
+    choose_settings(resumed)
+
+    assert config.refine.fuser == fuser
+    assert [model.path for model in config.refine.models.values()] == [teacher] * (fuser == "teacher")
+    assert config.plan.uses_distillation == (teacher != "null")
+    assert resumed.refine == config.refine
