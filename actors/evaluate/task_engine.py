@@ -21,7 +21,7 @@ from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
 from raft_ray.errors import ModelError
-from raft_ray.evaluate.task_model import Read, Reading, TaskModel
+from raft_ray.evaluate.task_model import Read, TaskModel, TaskRequest
 from raft_ray.evaluate.tasks import load_tasks, take_task
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.system.machine import GIB
@@ -59,7 +59,7 @@ def take_tasks(
 
 
 def _in_batches(
-    actor: Process, config: Config, report: Callable[[int, int], None], readings: Sequence[Reading]
+    actor: Process, config: Config, report: Callable[[int, int], None], readings: Sequence[TaskRequest]
 ) -> list[Read]:
     found: list[Read] = []
     for batch in batched(readings, config.eval.batch, strict=False):
@@ -72,7 +72,7 @@ def _in_batches(
     return found
 
 
-def _read(readings: Sequence[Reading], seed: int, completer: Completer) -> list[Read]:
+def _read(readings: Sequence[TaskRequest], seed: int, completer: Completer) -> list[Read]:
     """Answers a batch in the engine's process."""
     completer.engine.llm.collective_rpc(seed_worker, args=(seed,))
     outputs = completer.engine.read([each.prompt for each in readings], [each.wanted for each in readings])

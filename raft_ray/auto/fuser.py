@@ -1,11 +1,11 @@
 """Lets a stronger teacher, if the user names one, also write the answers that the student cannot write in stage 1."""
 
-from raft_ray.checks.teachers import connected
 from raft_ray.config import RefineModelConfig, Target
 from raft_ray.config.choices import Chooser
 from raft_ray.config.refine import TEACHER
 from raft_ray.config.scope import Scope
 from raft_ray.config.training_plan import Teacher
+from raft_ray.generation.teacher_server import connected
 from raft_ray.models.locations import teacher_folder
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.planning.workload import InputProfile

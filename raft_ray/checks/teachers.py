@@ -7,13 +7,10 @@ from pathlib import Path
 from raft_ray import models
 from raft_ray.config import Config, Divergence
 from raft_ray.config.training_plan import Teacher
-from raft_ray.errors import ModelError, TeacherAway
-from raft_ray.generation.teacher_server import ServedModel, TeacherServer
+from raft_ray.errors import ModelError
+from raft_ray.generation.teacher_server import connected
 from raft_ray.models.chat import Chat
 from raft_ray.models.locations import local_teacher
-
-SERVER_SECONDS = 60.0
-"""The time in which a server must answer its first requests."""
 
 
 def check_teachers(config: Config, folder: str, chat: Chat) -> Iterator[str]:
@@ -35,17 +32,6 @@ def check_teachers(config: Config, folder: str, chat: Chat) -> Iterator[str]:
                     f"{teacher.key}: the server gives at most {served.top_k} tokens per position, so these are used in "
                     f"the place of distill.top_k={config.distill.top_k}; `vllm serve --max-logprobs` raises its limit"
                 )
-
-
-def connected(teacher: Teacher, config: Config, folder: str) -> tuple[TeacherServer, ServedModel]:
-    """Returns the checked server of `teacher` and its model, for the student in `folder`. Raises `ModelError`."""
-    chat = models.load_chat(folder, config.model)
-    context = 0 if "model.context" in config.run.auto else models.model_context(folder, config.model)
-    server = TeacherServer(teacher, chat, context, config.distill.top_k, SERVER_SECONDS)
-    try:
-        return server, server.connect()
-    except TeacherAway as error:
-        raise ModelError(f"{error}; start it, or correct the URL") from None
 
 
 def _check_model(teacher: Teacher, config: Config, folder: str, chat: Chat) -> None:

@@ -162,23 +162,31 @@ def check_not_varied(raw: Mapping[str, Any], grid: Iterable[str], rows: Mapping[
 
 
 def check_no_credentials(values: Mapping[str, Any]) -> None:
-    """Refuse a URI that holds credentials, and an API key in place of its variable's name: they would reach files and
-    logs. Raises `ConfigError` naming the config's key, without the value."""
+    """Refuses a URI that holds credentials, and a key named `api_key`, which would reach files and logs.
+
+    Raises:
+        ConfigError: with the config's key, and without the value.
+    """
     for path, value in leaves(values):
         # Before any error shows the value; without a space, YAML takes `api_key:VALUE` for a name or a text.
         written = (*path, value) if re.match(r"[\w-]+[:=](?!//)", str(value)) else path
         if found := re.match(r"(?i)[^:=]*?api[_-]?key(?=$|[.:=])", ".".join(map(str, written))):
             raise ConfigError(f"{found[0]}: a config holds no API key; export it, and name the variable in api_key_env")
-        if path[-1] == "api_key_env" and isinstance(value, str) and not _is_variable(value):
-            raise ConfigError(
-                f"{'.'.join(map(str, path))}: takes the name of an environment variable, such as STRONG_API_KEY, and "
-                "this value is not one; if it is the API key itself, export it under such a name"
-            )
         if isinstance(value, str) and "://" in value and (secret := _secret_in(value)):
             raise ConfigError(
                 f"{'.'.join(map(str, path))}={value.partition('://')[0]}://...: holds credentials ({secret}), which "
                 "would be written into the run folder; leave them out of the URI and give them in the environment "
                 "(such as AWS_ACCESS_KEY_ID)"
+            )
+
+
+def check_variable_names(values: Mapping[str, Any]) -> None:
+    """Raises `ConfigError`, without the value, if an `api_key_env` holds something other than a variable's name."""
+    for path, value in leaves(values):
+        if path[-1] == "api_key_env" and isinstance(value, str) and not _is_variable(value):
+            raise ConfigError(
+                f"{'.'.join(map(str, path))}: takes the name of an environment variable, such as STRONG_API_KEY, and "
+                "this value is not one; if it is the API key itself, export it under such a name"
             )
 
 

@@ -44,6 +44,7 @@ from raft_ray.config.references import (
     at_revision,
     check_no_credentials,
     check_not_varied,
+    check_variable_names,
     in_row,
     keep_references,
     leaves,
@@ -335,6 +336,7 @@ def _validated(below: Config, layers: list[_Layer]) -> Config:
     for at, value in leaves(resolved):
         if value in ("None", "none") and without_null(kind := type_at(at)) != kind:  # It would name a file or folder.
             raise ConfigError(f"{where(at)}{'.'.join(map(str, at))}={value}: for no value write null")
+    check_variable_names(resolved)
     if path := number_for_boolean(resolved):
         raise ConfigError(f"{where(path)}{refusal(path, raw)}")
     try:

@@ -12,6 +12,7 @@ import tempfile
 from array import array
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from itertools import islice
@@ -300,10 +301,11 @@ def read_table(
             if domain and len(table) + len(table.bad) == before:
                 raise DataError(f"data.{split}={own}: the data set is empty; add rows, or leave {domain} out")
 
-    table.write(map(contradictions.add, found()))
-    if not (table or table.bad) and (reasons := describe_tally(table.tally)):
-        raise DataError(f"data.{split}={source}: no example is left: {'; '.join(reasons)}; add rows to learn from")
-    check_rows(table, table.bad, config, source, split)
+    with _under_domain_keys(source, config, split):
+        table.write(map(contradictions.add, found()))
+        if not (table or table.bad) and (reasons := describe_tally(table.tally)):
+            raise DataError(f"data.{split}={source}: no example is left: {'; '.join(reasons)}; add rows to learn from")
+        check_rows(table, table.bad, config, source, split)
     table.notices += filter(None, [*describe_tally(table.tally), contradictions.describe(table.__getitem__)])
     return table
 
@@ -327,6 +329,22 @@ def named_sources(source: Source, config: DataConfig, split: Split) -> Mapping[s
     if len(set(filter(None, names))) < len(names):
         names = [f"{name}-{number}".strip("-") for number, name in enumerate(names, 1)]
     return dict(zip(names, paths, strict=True))
+
+
+@contextmanager
+def _under_domain_keys(source: Source, config: DataConfig, split: Split) -> Iterator[None]:
+    """Makes a `DataError` about sources of `data.domains` name the keys that the user has set."""
+    domains = config.domain_sources(split)
+    try:
+        yield
+    except DataError as error:
+        if source != list(domains.values()):
+            raise
+        keys = {own: f"data.domains.{name}.{split}={own}" for name, own in domains.items()}
+        message = str(error)
+        for value, named in [*keys.items(), (source, " ".join(keys.values()))]:
+            message = message.replace(f"data.{split}={value}:", f"{named}:", 1)
+        raise type(error)(message) from error
 
 
 def _check_placed(check: Check, placed: Callable[[Row], Any], row: Row) -> None:

@@ -18,6 +18,8 @@ type Logprobs = tuple[np.ndarray, np.ndarray]
 
 
 class PromptReader(Protocol):
+    """Reads the log-probabilities of given token ids from a vLLM engine or a server."""
+
     def __call__(self, sequences: Sequence[list[int]], count: int, /) -> list[Logprobs]:
         """Returns the `count` likeliest tokens at each position, or the sequence's own token if `count` is 0."""
 

@@ -17,7 +17,7 @@ MAX_LABELS = 128
 """The most tokens whose log-probabilities vLLM returns by their ids."""
 
 
-class Reading(NamedTuple):
+class TaskRequest(NamedTuple):
     """A request to an engine: token ids, and the keywords of vLLM's `SamplingParams`."""
 
     prompt: list[int]
@@ -25,7 +25,7 @@ class Reading(NamedTuple):
 
 
 class Read(NamedTuple):
-    """The engine's answer to a `Reading`."""
+    """The engine's answer to a `TaskRequest`."""
 
     text: str
     prompt_logprobs: list[tuple[float, bool]]
@@ -44,7 +44,7 @@ class TaskModel(TemplateLM):
     """
 
     def __init__(
-        self, read: Callable[[Sequence[Reading]], list[Read]], chat: Chat, context: int, *, thinks: bool = False
+        self, read: Callable[[Sequence[TaskRequest]], list[Read]], chat: Chat, context: int, *, thinks: bool = False
     ) -> None:
         super().__init__()
         self._read, self._chat, self._context, self._thinks = read, chat, context, thinks
@@ -81,9 +81,9 @@ class TaskModel(TemplateLM):
             if len(continuation) == 1 and len(labels[tuple(context)]) < MAX_LABELS:
                 labels[tuple(context)].append(place)
             else:
-                longer[place] = Reading(self._fitted([*context, *continuation], 1), {"prompt_logprobs": 1})
+                longer[place] = TaskRequest(self._fitted([*context, *continuation], 1), {"prompt_logprobs": 1})
         readings = [
-            Reading(
+            TaskRequest(
                 self._fitted(list(context), 1), {"logprob_token_ids": sorted({requests[at][2][0] for at in places})}
             )
             for context, places in labels.items()
@@ -117,7 +117,7 @@ class TaskModel(TemplateLM):
             wanted |= {"max_tokens": limit, "detokenize": True, "stop_token_ids": self._chat.stop_ids}
             # A stop such as a blank line may stand within the thinking.
             wanted["stop"] = [] if self._thinks else list(filter(None, stops[-1]))
-            readings.append(Reading(self._fitted(self.tok_encode(text), limit), wanted))
+            readings.append(TaskRequest(self._fitted(self.tok_encode(text), limit), wanted))
         end = "</think>" if self._thinks else None
         answers = zip(self._read(readings), stops, strict=True)
         return [postprocess_generated_text(answer.text, until, end) for answer, until in answers]

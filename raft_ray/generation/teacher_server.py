@@ -13,7 +13,8 @@ from typing import Any
 import httpx2
 import numpy as np
 
-from raft_ray.config import RefineModelConfig
+from raft_ray import models
+from raft_ray.config import Config, RefineModelConfig
 from raft_ray.config.references import shown
 from raft_ray.config.training_plan import Teacher
 from raft_ray.errors import ModelError, TeacherAway, first_line
@@ -24,6 +25,8 @@ PROBE_TOKENS = 48
 """The tokenizers are compared on a chat, and on this many tokens from all over the vocabulary."""
 REQUEST_TARGETS = 2**19
 """About the most log-probabilities in one response. Each takes some 70 bytes of JSON."""
+FIRST_CONTACT_SECONDS = 60.0
+"""The time in which a server must answer the requests that are made before a run starts."""
 _LIMIT = re.compile(r"max allowed: (\d+)")
 _BUSY = (408, 409, 429)
 _MAX_QUOTE = 200
@@ -172,3 +175,14 @@ class TeacherServer:
     def _away(self, why: str) -> TeacherAway:
         self._served = None
         return TeacherAway(f"{self._where}: the server does not answer ({why})")
+
+
+def connected(teacher: Teacher, config: Config, folder: str) -> tuple[TeacherServer, ServedModel]:
+    """Returns the checked server of `teacher` and its model, for the student in `folder`. Raises `ModelError`."""
+    chat = models.load_chat(folder, config.model)
+    context = 0 if "model.context" in config.run.auto else models.model_context(folder, config.model)
+    server = TeacherServer(teacher, chat, context, config.distill.top_k, FIRST_CONTACT_SECONDS)
+    try:
+        return server, server.connect()
+    except TeacherAway as error:
+        raise ModelError(f"{error}; start it, or correct the URL") from None

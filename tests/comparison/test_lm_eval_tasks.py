@@ -82,10 +82,14 @@ def task_files(tmp_path_factory):
 def test_every_kind_of_task_has_the_score_of_lm_evals_own_command(task_files, ray_cluster, tmp_path, monkeypatch):
     monkeypatch.setenv("HF_DATASETS_CACHE", str(tmp_path / "cache"))
     folder = models.weights_folder(DEFAULT_MODEL, ModelConfig())
+    # The locks leave out the package with which lm-eval prints its table.
+    (tmp_path / "pytablewriter.py").write_text(
+        "from unittest.mock import MagicMock\nLatexTableWriter = MarkdownTableWriter = MagicMock\n"
+    )
     command = [sys.executable, "-m", "lm_eval", "run", "--model", "hf", "--device", "cpu", "--batch_size", "8"]
     command += ["--model_args", f"pretrained={folder},dtype=float32", "--output_path", str(tmp_path / "theirs")]
     command += ["--include_path", str(Path(task_files[0]).parent), "--tasks", *(Path(file).stem for file in task_files)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=tmp_path)
     assert done.returncode == 0, done.stderr[-3000:]
     theirs = json.loads(next(tmp_path.glob("theirs/**/results*.json")).read_text())["results"]
 
@@ -111,7 +115,7 @@ def test_the_report_shows_what_is_kept_of_a_task_with_its_interval():
     methods = {"base": block(60), "raft": block(30)}
     add_retention(methods)
 
-    assert re.search(r"50% \(3\d% to 6\d%\) of base", str(results(methods, "raft")))
+    assert re.search(r"50% \[3\d% to 6\d%\] of base", str(results(methods, "raft")))
     assert "It lost 50% of the base's gsm8k" in verdict("raft", methods).headline
 
 

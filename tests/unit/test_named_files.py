@@ -26,6 +26,7 @@ ROW = {"prompt": "What?", "answer": "This."}
 
 ROLES = ("refine.enabled=true", "refine.fuser=self", "eval.judges=[self]", "eval.open=asked.jsonl")
 """With them every prompt file is read."""
+DOMAIN = ("data.domains.big.train=asked.jsonl",)
 FILES: dict[str, tuple[str, tuple[str, ...]]] = {
     "data.train": ("rows.jsonl", ()),
     "data.test": ("rows.parquet", ()),
@@ -44,6 +45,9 @@ FILES: dict[str, tuple[str, tuple[str, ...]]] = {
     "model.path": ("./model", ()),
     "model.adapter": ("./adapter", ()),
     "teacher.path": ("./model", ()),
+    "data.domains.big.train": ("rows.jsonl", ()),
+    "data.domains.big.test": ("rows.parquet", DOMAIN),
+    "data.domains.big.teacher": ("./model", DOMAIN),
     "eval.base": ("./model", ()),
     "run.earlier": ("earlier", ()),
     "refine.models.big.path": ("./model", ("refine.enabled=true", "refine.rewriter=big")),
@@ -72,6 +76,7 @@ NAMES = {
     "refine.entailment_model",
     "data.encoding",
     "refine.grader",
+    *("teacher.api_key_env", "data.domains.big.api_key_env"),
 }
 """Keys with texts that name no file to read, or one without which a run goes on."""
 
@@ -86,7 +91,10 @@ FAULTS: dict[str, Callable[[Path], object]] = {
 def _looked_at(folder: Path, *overrides: str) -> Config:
     """A config that passed everything that is looked at before a run starts."""
     (folder / "asked.jsonl").write_text(json.dumps(ROW) + "\n")
-    config = on_rows(folder, [ROW], "eval.open_max_new_tokens=9", *overrides)
+    if any(each.startswith("data.domains") for each in overrides):
+        config = settings.load("smoke", ["refine.enabled=false", "distill.target=gold", "run.baselines=[]", *overrides])
+    else:
+        config = on_rows(folder, [ROW], "eval.open_max_new_tokens=9", *overrides)
     check(config)
     preflight(config)
     return config
@@ -101,7 +109,7 @@ def _refusal(folder: Path, *overrides: str) -> str:
 
 
 def test_every_key_that_takes_text_is_known_to_name_a_file_or_not() -> None:
-    found = {key for key, kind in keys().items() if kind in (str, str | None, str | list[str])}
+    found = {key for key, kind in keys().items() if kind in (str, str | None, str | list[str], str | list[str] | None)}
     for key, kind in keys().items():
         if entry := entry_type(kind):
             found |= {f"{key}.big.{name}" for name, kind in entry.__annotations__.items() if kind in (str, str | None)}

@@ -22,6 +22,8 @@ from raft_ray.config.scope import Scope
 from raft_ray.data import Row, RowTable
 from raft_ray.errors import ConfigError, ModelError, RaftError, ResumeError
 from raft_ray.models import model_identity
+from raft_ray.models.locations import teacher_folders
+from raft_ray.models.prompts import EncodedRows
 from raft_ray.report import write_report
 from raft_ray.runs.trained import Trained
 from raft_ray.runs.training_inputs import selection_inputs
@@ -52,6 +54,7 @@ def with_cluster(monkeypatch: pytest.MonkeyPatch, error: Exception | None = None
 
     monkeypatch.setattr(run_context, "cluster", cluster)
     monkeypatch.setattr(run_context, "own_tmp", lambda _: nullcontext())
+    monkeypatch.setattr(run_context, "memory_kills_told", lambda *_: nullcontext())
     for name in ("check_packages", "fetch_weights"):
         monkeypatch.setattr(run_context, name, lambda *_: None)
     monkeypatch.setattr(run, "fetch_weights", lambda *_: None)
@@ -324,13 +327,13 @@ def test_every_method_is_scored_by_its_own_teacher(
 ) -> None:
     teachers: list[str] = []
 
-    def start(_: Config, *arguments: Any) -> None:
-        teachers.append(arguments[-2])
+    def start(plan: Any, _run_dir: Path, _order: Any, folder: str, _trackers: Any) -> None:
+        teachers.extend(teacher_folders(plan, folder).values())
         raise RaftError("stop")
 
     for name, value in (
         ("start_pipeline", start),
-        ("encode", lambda *_: ({}, [])),
+        ("encode", lambda *_: (EncodedRows(), [])),
         ("RowOrder", lambda *_, **__: SimpleNamespace(steps=1)),
     ):
         monkeypatch.setattr(training_rows if name in ("encode", "RowOrder") else stage2, name, value)
@@ -348,7 +351,7 @@ def with_pipeline(monkeypatch: pytest.MonkeyPatch, train_workers: Callable[..., 
     pipeline = SimpleNamespace(**{name: SimpleNamespace(remote=method) for name, method in methods.items()})
     for name, value in (
         ("start_pipeline", lambda *_: pipeline),
-        ("encode", lambda *_: ({}, [])),
+        ("encode", lambda *_: (EncodedRows(), [])),
         ("RowOrder", lambda *_, **__: SimpleNamespace(steps=1)),
         ("check_resumable", lambda *_: (None, 0)),
         ("checkpoint_bytes", lambda *_: 0),

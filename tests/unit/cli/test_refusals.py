@@ -102,7 +102,6 @@ run smoke teacher.api_key_env=MY_KEY | teacher.api_key_env=MY_KEY | name its URL
 run smoke data.domains.a.test=a.csv data.domains.b.train=b.csv | data.domains.a.train is missing
 run smoke data.domains.a.train=a.csv data.train=b.csv | data.train: data.domains names the training rows
 run smoke data.domains.a.train=a.csv data.domains.a.share=0.4 | their shares add up to 0.4
-    | distill.rehearsal.rows=0
 run smoke distill.method=sft run.baselines=[] distill.rehearsal.rows=2 rollout.batch_rows=3 | rollout.batch_rows=3
     | distill.rehearsal.rows=2
 run smoke refine.judges=[keyfacts] | refine.judges | key_facts

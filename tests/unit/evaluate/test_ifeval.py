@@ -188,6 +188,7 @@ def test_a_missing_sentence_splitter_is_not_downloaded(monkeypatch: pytest.Monke
 
 def _hide(monkeypatch: pytest.MonkeyPatch, package: str) -> None:
     monkeypatch.setenv("RAFT_RAY_CACHE", "/no/cache")
+    monkeypatch.delitem(sys.modules, "lm_eval.tasks", raising=False)  # The tests of `eval.tasks` import it.
     find = importlib.util.find_spec
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None if name == package else find(name))
 

@@ -278,7 +278,7 @@ def test_an_answer_is_marked_by_what_its_text_says(config: Config, metric: str, 
     config.eval.domain_metric = DomainMetric(metric)
     grades = {"contains": [True, False], "exact": [False, False], "choice": [False, True]}
     block: dict[str, Any] = {"domain": grades, "answers": [{"answer": "It is red."}, {"answer": "Blue."}]}
-    evaluation._summarise(block, config)
+    evaluation._summarise(block, config, [])
     assert block["domain"]["correct"] == grades[metric]
     assert [answer["correct"] for answer in block["answers"]] == correct
 
