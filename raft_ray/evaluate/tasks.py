@@ -13,6 +13,7 @@ from numbers import Real
 from typing import Any
 
 import numpy as np
+import yaml
 
 from raft_ray.config import EvalConfig
 from raft_ray.config.keys import nearest
@@ -36,11 +37,13 @@ def load_tasks(config: EvalConfig) -> dict[str, Any]:
         raise ConfigError(f"eval.tasks: lm-eval is not installed; {_INSTALL}")
     from lm_eval.tasks import TaskManager
 
-    # Indexing lm-eval's own tasks takes seconds.
-    manager = TaskManager(include_defaults=not all(map(is_task_file, config.tasks)))
+    files = [name for name in config.tasks if is_task_file(name)]
+    if missing := [name for name in files if not home(name).is_file()]:
+        raise ConfigError(f"eval.tasks: {missing[0]}: no such file; name a task of lm-eval, or its YAML file")
+    # A group's members may be lm-eval's own tasks, whose indexing takes seconds, or the files beside it.
+    folders = [str(home(name).absolute().parent) for name in files if _group_in(name)]
+    manager = TaskManager(include_path=folders, include_defaults=bool(folders) or len(files) < len(config.tasks))
     for name in config.tasks:
-        if is_task_file(name) and not home(name).is_file():
-            raise ConfigError(f"eval.tasks: {name}: no such file; name a task of lm-eval, or its YAML file")
         if not (is_task_file(name) or name in manager.all_tasks):
             raise ConfigError(f"eval.tasks: lm-eval has no task {name}{nearest(name, manager.all_tasks)}")
         with _calling_lm_eval(name):
@@ -95,7 +98,14 @@ def add_retention(methods: Mapping[str, Mapping[str, Any]]) -> None:
 
 
 def _spec(name: str) -> str:
-    return str(home(name).absolute()) if is_task_file(name) else name
+    """Returns what lm-eval loads an entry by. It finds a task by its file, and a group only by its name."""
+    return (_group_in(name) or str(home(name).absolute())) if is_task_file(name) else name
+
+
+def _group_in(file: str) -> str | None:
+    with _calling_lm_eval(file):
+        content = yaml.load(home(file).read_bytes(), yaml.BaseLoader)  # It passes over lm-eval's `!function`.
+        return content.get("group") if isinstance(content.get("task"), list) else None
 
 
 def _leaves(name: str, children: Mapping[str, list[str]]) -> list[str]:
