@@ -17,13 +17,14 @@ validation:
 nav:
   - Overview and tutorial: index.md
   - Install: install.md
-  - Training on your table: auto.md
+  - Training on a domain set: auto.md
   - Your data: data.md
-  - Reading the report: report.md
-  - Chat and serving: serving.md
-  - Methods: methods.md
+  - Methods, teachers and losses: methods.md
   - GPUs and clusters: clusters.md
   - Managing runs: runs.md
+  - Measuring: report.md
+  - Chat and serving: serving.md
+  - Memorising FAQs and documents: knowledge.md
   - Python API: api.md
   - Results: results.md
   - Benchmarks: benchmarks.md

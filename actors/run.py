@@ -42,6 +42,7 @@ from raft_ray.data.run_tables import RunTables
 from raft_ray.documents.store import ROWS as DOCUMENT_ROWS
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.models import other_base, settled
+from raft_ray.models.builtin import TINY
 from raft_ray.models.locations import whole_path
 from raft_ray.refine.schema import SUMMARY, describe_summary, with_refined_answers
 from raft_ray.report import write_refine_report, write_report
@@ -59,6 +60,8 @@ from raft_ray.storage.open_evaluation import begin_evaluation, end_evaluation
 from raft_ray.synthesis.earlier_run import record_taught
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.system.printable import plain
+
+INSTALLATION_WORKS = "The installation works. The model has random weights, so its scores mean nothing."
 
 
 def run(config: Config, *, tables: RunTables | None = None) -> Path:
@@ -208,6 +211,9 @@ def _report(config: Config, run_dir: Path) -> Path:
     print_lines([f"Report: {report}", f"Model:  {run_dir / 'model'}"])
     if content.evaluation:
         _show({"main": content.main, "methods": content.evaluation})
+        if config.model.path == TINY:
+            console.print(INSTALLATION_WORKS, style="bold")
+            return report
         tell(advise(content))
     found = run_verdict(content)
     print_lines(next_commands(config, run_dir, found))

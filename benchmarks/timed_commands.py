@@ -107,7 +107,8 @@ class Measurements:
             print(f"{name}: {error}", file=sys.stderr)
             self.failed.append(name)
             return
-        print(f"{name}: {rounds[index]['step, s']:.1f} s per step", flush=True)
+        step = rounds[index].get("step, s")
+        print(f"{name}: {'measured' if step is None else f'{step:.1f} s per step'}", flush=True)
         if self.path:
             self.path.write_text(json.dumps({"options": self.options, "workloads": self.workloads}, indent=1) + "\n")
 

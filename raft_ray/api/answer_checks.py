@@ -75,7 +75,7 @@ def check_rewording(
 ) -> str | None:
     """Returns the reason for which `rewording` does not ask the same as `question`, or `None`.
 
-    `run --from` decides in this way whether a new row replaces an earlier one. `docs/auto.md` lists the reasons.
+    `run --from` decides in this way whether a new row replaces an earlier one. `docs/knowledge.md` lists the reasons.
 
     Args:
         question: the row's question.

@@ -346,7 +346,7 @@ class EvalConfig:
     """The token limit of a grade, with its reason and any thinking. One that is cut off counts as a failure."""
     open: str | None = None
     """Open questions that only `eval.judges` can score: a JSONL file with `prompt` and perhaps `reference`, or of
-    MT-Bench's form (`turns`); null leaves them out."""
+    MT-Bench's form (`turns`). `builtin` takes the 60 general prompts that are shipped, and null leaves them out."""
     open_rows: PositiveInt | None = None
     """Open questions at most (a seeded subset); null takes all."""
     open_max_new_tokens: PositiveInt = 512

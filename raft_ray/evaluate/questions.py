@@ -1,6 +1,6 @@
 """What every model is asked in an evaluation.
 
-Open questions, which have no one right answer, are read from a JSONL file of the user (`eval.open`):
+Open questions, which have no one right answer, are the shipped general prompts or a JSONL file (`eval.open`):
 
 | a line has | |
 |---|---|
@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from raft_ray.config import Config, DataConfig, Teaches
+from raft_ray.config.method import BUILTIN
 from raft_ray.data import Row, RowTable
 from raft_ray.data.chats.messages import Messages, checked
 from raft_ray.data.files.readers import read_all
@@ -159,8 +160,13 @@ def asked_questions(config: Config, questions: Questions) -> dict[str, set[str]]
 
 
 def load_open_questions(path: str) -> list[OpenQuestion]:
-    """The questions of the file `path` (`eval.open`), in its order. Raises `DataError`, naming file and line, for a
-    file that is unreadable or empty, or has a line that is no question."""
+    """Returns the questions of the file `path` (`eval.open`) in its order, or the shipped ones for `builtin`.
+
+    Raises:
+        DataError: with the file and line, if the file is unreadable or empty, or has a line that is no question.
+    """
+    if path == BUILTIN:
+        return [OpenQuestion((prompt,), (None,)) for prompt in general_prompts()]
     where = f"eval.open={path}"
     file = home(path)
     if not file.is_file():

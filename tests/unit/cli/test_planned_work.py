@@ -1,5 +1,7 @@
 """`doctor` and `show-config` plan for a machine that the user describes, and count a run's steps and texts."""
 
+import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -84,3 +86,16 @@ def test_the_preset_cluster_says_how_many_gpus_it_needs(invoke, command):
     assert "the run needs 14 GPUs, and the machine has 8" in refused.stderr
     assert "The run needs 14 GPUs" in invoke(command, "cluster", *KEYS, "rollout.max_new_tokens=64").output
     assert "It needs 14 GPUs" in (settings.configs_dir() / "cluster.yaml").read_text()
+
+
+def test_doctor_plans_the_papers_table_for_one_gpu_of_80_gb(invoke, tiny_model):
+    shutil.copytree(tiny_model, "3B", ignore=shutil.ignore_patterns("*.safetensors"))
+    shape = {"architectures": ["SmolLM3ForCausalLM"], "model_type": "smollm3", "max_position_embeddings": 65536}
+    Path("3B/config.json").write_text(json.dumps(shape))  # The class's defaults are the sizes of the 3B model.
+
+    result = invoke(
+        "doctor", "paper_table", "model.path=./3B", "data.train=rows.csv", "data.test=rows.csv", "--gpus", "1x80"
+    )
+
+    assert result.exit_code == 0, result.output
+    assert sum(line.startswith("GPU ") and "of 79.2G" in line for line in result.output.splitlines()) == 1
