@@ -34,7 +34,7 @@ class TeacherEngine(StrEnum):
     """The library that computes the targets of a teacher on the run's own devices (`teacher.engine`)."""
 
     transformers = "transformers"
-    """A forward pass, in which the top K never leave the tensors. It is the faster one wherever both were timed."""
+    """A forward pass, in which the top K never leave the tensors. It is the faster one on a CPU."""
     vllm = "vllm"
     """A vLLM engine in each teacher actor, with tensor parallelism over `teacher.num_gpus` GPUs."""
 

@@ -76,6 +76,14 @@ def test_a_finished_run_is_taken_as_it_is_also_by_its_first_command(release, tmp
     assert not [path for role in ("learner", "refine", "evaluate") for path in folder.glob(f"logs/{role}*")]
 
 
+def test_smoke_ends_by_saying_that_the_installation_works(tmp_path, capsys):
+    run(ready("run", "smoke", KEYS, True, str(unpack([*RELEASES][-1], "finished", tmp_path))))
+
+    printed = capsys.readouterr().out
+    assert printed.splitlines()[-1].startswith("The installation works.")
+    assert "Verdict" not in printed
+
+
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_finished_comparison_keeps_its_models_scores_and_columns(release, tmp_path):
     folder = unpack(release, "compared", tmp_path)
