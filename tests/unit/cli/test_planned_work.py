@@ -89,13 +89,15 @@ def test_the_preset_cluster_says_how_many_gpus_it_needs(invoke, command):
 
 
 def test_doctor_plans_the_papers_table_for_one_gpu_of_80_gb(invoke, tiny_model):
-    shutil.copytree(tiny_model, "3B", ignore=shutil.ignore_patterns("*.safetensors"))
+    shutil.copytree(tiny_model, "3B")
     shape = {"architectures": ["SmolLM3ForCausalLM"], "model_type": "smollm3", "max_position_embeddings": 65536}
     Path("3B/config.json").write_text(json.dumps(shape))  # The class's defaults are the sizes of the 3B model.
+    Path("test.csv").write_text("question,answer\nWhere is the lamp?,Room 50\n")
 
     result = invoke(
-        "doctor", "paper_table", "model.path=./3B", "data.train=rows.csv", "data.test=rows.csv", "--gpus", "1x80"
+        "doctor", "paper_table", "model.path=./3B", "data.train=rows.csv", "data.test=test.csv", "--gpus", "1x80"
     )
 
     assert result.exit_code == 0, result.output
     assert sum(line.startswith("GPU ") and "of 79.2G" in line for line in result.output.splitlines()) == 1
+    assert "3,075,098,624 trained" in result.output
