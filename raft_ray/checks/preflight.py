@@ -406,7 +406,7 @@ def _training_rows(
             rewriter.prompt(without_tools(row.messages))
         for (_, target), encode_row in wanted.items():
             # What stage 1 will write is not known; `encode` looks at it.
-            encode_row(row.index, row.messages, target_answer(row, target), row.teacher_context)
+            encode_row(row.index, row.messages, target_answer(row, target) or None, row.teacher_context)
         if (row.index + 1) % MANY == 0:
             checked(row.index + 1)
 

@@ -68,7 +68,7 @@ def encode(
         answer, encode_row = target_answer(row, target), encoder_of(row.domain)
         try:
             try:
-                found = encode_row(row.index, row.messages, answer, row.teacher_context)
+                found = encode_row(row.index, row.messages, answer or None, row.teacher_context)
             except DataError as error:
                 if answer == row.answer:
                     raise
@@ -76,7 +76,7 @@ def encode(
                     raise DataError(
                         f"{error}; or train on its gold answer instead with data.on_bad_row=skip"
                     ) from error
-                found = encode_row(row.index, row.messages, row.answer, row.teacher_context)
+                found = encode_row(row.index, row.messages, row.answer or None, row.teacher_context)
                 said = f"{target.value} answer: {error}; trained on its gold answer"
                 unfit.append(BadRow(row.line, row.unit, row.file, said))
         except DataError as error:
@@ -108,7 +108,7 @@ def encode_rewordings(
             messages = [*row.messages[:-1], {"role": "user", "content": question}]
             answer = (answers or {}).get(index, {}).get(question) or target_answer(row, config.target)
             with suppress(DataError):
-                yield encoder_of(row.domain).row(index, messages, answer, row.teacher_context)
+                yield encoder_of(row.domain).row(index, messages, answer or None, row.teacher_context)
 
 
 def target_answer(row: Row, target: Target) -> str:

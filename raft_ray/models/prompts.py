@@ -220,7 +220,7 @@ class PromptEncoder:
     reference_turns: int = 0
     """How many earlier turns show the reference, as far as they fit; 0 puts it into `teacher_template`."""
 
-    def teacher_prompt(self, messages: Messages, reference: str) -> list[int]:
+    def teacher_prompt(self, messages: Messages, reference: str | None) -> list[int]:
         """Tokenizes the teacher's prompt: the chat with the correct answer `reference` in its last user turn (Eq. 7).
 
         Without a teacher template, the chat is tokenized as it is. Raises `DataError`, naming the length, if the prompt
@@ -228,7 +228,7 @@ class PromptEncoder:
         while the question and the template stay whole.
         """
         chat = self.teacher or self.chat
-        if self.teacher_template is None or not reference:
+        if self.teacher_template is None or reference is None:
             return chat.prompt(messages)
         room = self.context - self.max_new_tokens
         # Chat templates drop the thinking of earlier turns.
@@ -260,16 +260,16 @@ class PromptEncoder:
             )
         return ids
 
-    def row(self, row: int, messages: Messages, target: str, context: str | None = None) -> EncodedRow:
+    def row(self, row: int, messages: Messages, target: str | None, context: str | None = None) -> EncodedRow:
         """Encodes a row's prompt and target, and the teacher's prompt if responses are scored.
 
-        A teacher that would read the target reads the row's `context` instead, if there is one. An empty
-        `target` leaves the row without a cross-entropy, and the teacher without an answer to read.
+        A teacher that would read the target reads the row's `context` instead, if there is one. A `target` of
+        None leaves the row without a cross-entropy, and the teacher without an answer to read.
 
         Raises:
             DataError: if the row does not fit the context.
         """
-        prompt, answer = self.chat.prompt(messages), self.chat.turn(messages, target) if target else []
+        prompt, answer = self.chat.prompt(messages), [] if target is None else self.chat.turn(messages, target)
         longest = max(len(answer), self.max_new_tokens)
         if len(prompt) + longest > self.context:
             raise DataError(

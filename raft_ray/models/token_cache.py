@@ -48,7 +48,7 @@ class TokenCache:
         """
         settings = text_hash(repr(encoder))
 
-        def row(index: int, messages: Messages, target: str, context: str | None = None) -> EncodedRow:
+        def row(index: int, messages: Messages, target: str | None, context: str | None = None) -> EncodedRow:
             key = text_hash(json.dumps([settings, messages, target, context], sort_keys=True))
             # Rows for which it has no room are tokenized again.
             with suppress(sqlite3.DatabaseError):

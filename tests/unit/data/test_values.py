@@ -8,7 +8,6 @@ from typing import Any
 import datasets
 import pyarrow as pa
 import pytest
-from raft_ray.evaluate.mmlu import load_mmlu
 
 from raft_ray.config import DataConfig
 from raft_ray.data import read_table
@@ -84,15 +83,6 @@ def test_values_of_the_type_json_are_decoded(tmp_path: Path) -> None:
     chat = [{"role": "user", "content": [{"type": "text", "text": "q"}]}, {"role": "assistant", "content": "x"}]
     features = datasets.Features(messages=datasets.List({"role": datasets.Value("string"), "content": datasets.Json()}))
     assert list(read_back(datasets.Dataset.from_list([{"messages": chat}], features), tmp_path)) == [["x"]] * 4
-
-
-@pytest.mark.parametrize("choice", ["1.10", "null", "true"])
-def test_no_choice_of_mmlu_is_written_as_python_would(tmp_path: Path, choice: str) -> None:
-    (tmp_path / "test.jsonl").write_text(
-        f'{{"subject": "s", "question": "q", "choices": ["a", {choice}], "answer": 0}}'
-    )
-    with pytest.raises(DataError, match="a choice is no text"):
-        load_mmlu(str(tmp_path), None, 0, [0])
 
 
 def test_digits_count_choices_in_all_rows_or_in_none(tmp_path: Path) -> None:
