@@ -36,7 +36,7 @@ def take_tasks(
     folders: Mapping[str, str], config: Config, report: Callable[[str, int, int], None]
 ) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yields each model's name with its `tasks` and `task_values`. The models must be able to share an engine."""
-    first, managers = next(iter(folders.values())), load_tasks(config.eval)
+    first, manager = next(iter(folders.values())), load_tasks(config.eval)
     context = models.model_context(first, config.model)
     with suppress(ModelError):  # Not every model states its limit.
         context = max(context, min(MIN_CONTEXT, models.model_context(first, replace(config.model, context=None))))
@@ -50,7 +50,7 @@ def take_tasks(
             actor.call("load", folder)
             chat = models.load_chat(folder, config.model)
             parts: dict[str, Any] = {"tasks": {}, "task_values": {}}
-            for entry, manager in managers.items():
+            for entry in dict.fromkeys(config.eval.tasks):
                 read = partial(_in_batches, actor, config, partial(report, f"{entry} of {name}"))
                 model = TaskModel(read, chat, context, thinks=config.model.thinking and config.eval.task_chat)
                 for task, part in take_task(model, entry, manager, config.eval):

@@ -32,7 +32,7 @@ from raft_ray.config.streams import METHOD_KEYS
 from raft_ray.errors import ConfigError
 from raft_ray.planning.resources import method_configs, required_resources, stages
 from raft_ray.storage.files import split_uri
-from raft_ray.system.machine import lacks_libnuma
+from raft_ray.system.machine import is_cpu_vllm, lacks_libnuma
 
 SHARED = ("run", "model", "data", "refine", "eval")
 """Sections that belong to the run as a whole, so that all its methods are compared on the same ground."""
@@ -94,7 +94,7 @@ def _check_vllm(config: Config, scope: Scope) -> None:
     The standard build finds no device in a process without a GPU; the CPU build is a separate package.
     """
     try:
-        on_gpus = "cpu" not in version("vllm")
+        on_gpus = not is_cpu_vllm("vllm", version("vllm"))
     except PackageNotFoundError:
         on_gpus = False
     engines = ["rollout", *(f"refine.models.{name}" for name, model in config.refine.models.items() if model.path)]

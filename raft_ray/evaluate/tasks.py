@@ -25,14 +25,14 @@ from raft_ray.storage.files import home
 _INSTALL = "pip install 'raft-ray[tasks]'"
 
 
-def load_tasks(config: EvalConfig) -> dict[str, Any]:
-    """Returns the task manager of each entry of `eval.tasks`, once all their questions have been read.
+def load_tasks(config: EvalConfig) -> Any:
+    """Returns lm-eval's task manager once the questions of `eval.tasks` have been read, or None without tasks.
 
     Raises:
         ConfigError: if lm-eval is missing, or a task is unknown, broken, or would run the model's code.
     """
     if not config.tasks:
-        return {}
+        return None
     if find_spec("lm_eval") is None:
         raise ConfigError(f"eval.tasks: lm-eval is not installed; {_INSTALL}")
     from lm_eval.tasks import TaskManager
@@ -52,7 +52,7 @@ def load_tasks(config: EvalConfig) -> dict[str, Any]:
             raise ConfigError(
                 f"eval.tasks: {name} runs the code that a model writes; take it with lm-eval in a sandbox"
             )
-    return dict.fromkeys(config.tasks, manager)
+    return manager
 
 
 def take_task(model: Any, name: str, manager: Any, config: EvalConfig) -> Iterator[tuple[str, dict[str, Any]]]:

@@ -167,10 +167,12 @@ def take_gpus(free: list[float], share: float) -> list[int]:
 
 def lacks_libnuma() -> bool:
     """Returns whether vLLM's CPU build lacks libnuma. vLLM only warns about that, and its engines then crash."""
+    if not has_cpu_vllm():
+        return False
     try:
         ctypes.CDLL("libnuma.so.1")
     except OSError:
-        return sys.platform == "linux" and has_cpu_vllm()
+        return sys.platform == "linux"
     return False
 
 
