@@ -13,7 +13,6 @@ from raft_ray.config import TrainingPlan
 from raft_ray.config.training_plan import Teacher
 from raft_ray.distill.give_aways import without_give_aways
 from raft_ray.distill.trajectory import Sample, Trajectory
-from raft_ray.models.locations import teacher_folders
 from raft_ray.models.prompts import EncodedRows
 from raft_ray.system.announce import announce
 
@@ -24,7 +23,7 @@ class TeacherActor:
     Args:
         folder: the student's original model.
         table: the tokenised training examples, with the teacher's prompts.
-        teachers: the folder of each teacher that is no server, as the driver has found it. By default it is looked up.
+        teachers: the folder of each teacher that is no server, as the driver has found it.
     """
 
     def __init__(
@@ -34,7 +33,7 @@ class TeacherActor:
         table: EncodedRows,
         name: str,
         run_dir: str,
-        teachers: dict[Teacher, str] | None = None,
+        teachers: dict[Teacher, str],
     ) -> None:
         log_to_file(Path(run_dir), name)
         import torch
@@ -43,7 +42,7 @@ class TeacherActor:
 
         self.name, self._table = name, table
         with starting_threads(plan.teacher.threads):
-            self._score = load_teachers(plan, folder, teachers or teacher_folders(plan, folder), table)
+            self._score = load_teachers(plan, folder, teachers, table)
         torch.set_grad_enabled(False)
 
     def ready(self) -> str:

@@ -26,6 +26,7 @@ from raft_ray.distill.encoding import encode
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.trajectory import SampleInfo, Trajectory
 from raft_ray.errors import ModelError
+from raft_ray.models.locations import teacher_folders
 from raft_ray.serving.vllm_server import SERVER_MODULE
 from raft_ray.storage.json_files import read_lines
 
@@ -119,7 +120,14 @@ def targets(config, run_dir):
     actor = (
         ray.remote(TeacherActor)
         .options(**options)
-        .remote(config.plan, folder, encode(config, folder, rows)[0], "teacher", str(run_dir))
+        .remote(
+            config.plan,
+            folder,
+            encode(config, folder, rows)[0],
+            "teacher",
+            str(run_dir),
+            teacher_folders(config.plan, folder),
+        )
     )
     try:
         return ray.get(actor.score.remote(made), timeout=300)[1:]

@@ -18,6 +18,7 @@ from raft_ray.distill.encoding import encode
 from raft_ray.distill.losses import topk_kl
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
+from raft_ray.models.locations import teacher_folders
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 
 BASED, SPACE_BASED, REFERENCE = 1, 2, 3
@@ -70,7 +71,8 @@ def test_only_the_papers_teacher_is_told_to_use_a_reference_and_may_cite_it(pres
     chat = models.load_chat(folder, config.model)
     table, _ = encode(config, folder, [Row(0, 1, [{"role": "user", "content": "Why?"}], "So.", ["So."])])
     with torch.no_grad():  # The actor turns gradients off for its process.
-        _, sample = TeacherActor(config.plan, folder, table, "teacher", str(tmp_path)).score([trajectory(0, [11, 12])])
+        actor = TeacherActor(config.plan, folder, table, "teacher", str(tmp_path), teacher_folders(config.plan, folder))
+        _, sample = actor.score([trajectory(0, [11, 12])])
     masked = sample.teacher_ids[np.isinf(sample.teacher_logprobs)]
 
     assert {chat.tokenizer.decode([token]).strip().lower() for token in masked} == ({"z"} if is_mended else set())
