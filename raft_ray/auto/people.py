@@ -24,7 +24,7 @@ FREE_MESSAGES = 900
 FREE_PER_ADDED_ROW = 60
 POOL_ROWS = 56
 SMALL_FAQ = 36
-"""A larger FAQ has more steps, over which the pool is spread, down to `MIN_POOL_ROWS` in each."""
+"""Larger FAQs and long answers have more steps, over which the pool is spread, down to `MIN_POOL_ROWS` in each."""
 MIN_POOL_ROWS = 16
 DOCUMENT_POOL_WEIGHT = 0.3
 """At full weight, the pool's first tokens take most of each step, and the student blends a document's sentences."""
@@ -65,7 +65,7 @@ def choose_refusal(chooser: Chooser, profile: InputProfile) -> None:
     if profile.is_documents:
         values |= {"distill.pool.count": min(free, FREE_MESSAGES // 2), "distill.pool.weight": DOCUMENT_POOL_WEIGHT}
     if has_long_answers(profile):
-        values["distill.pool.weight"] = LONG_ANSWER_POOL_WEIGHT
+        values |= {"distill.pool.rows": MIN_POOL_ROWS, "distill.pool.weight": LONG_ANSWER_POOL_WEIGHT}
     chooser.propose(values, "The table has a domain of its own, in which the model admits what it was not taught")
     if config.distill.refusal is None and "distill.refusal" in config.run.auto and not earlier:
         chooser.lines.append(f"No refusal is shipped for the language '{profile.language}'; set distill.refusal")

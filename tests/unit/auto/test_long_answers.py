@@ -18,12 +18,12 @@ def chosen(workspace, sentences, rows=30):
     return config
 
 
-@pytest.mark.parametrize(("sentences", "wanted"), [(2, (512, 14, 0.8, 1.0)), (30, (768, 40, 0.5, 0.15))])
+@pytest.mark.parametrize(("sentences", "wanted"), [(2, (512, 14, 0.8, 1.0, 56)), (30, (768, 40, 0.5, 0.15, 16))])
 def test_long_answers_get_a_higher_rank_more_epochs_and_a_lighter_pool(sentences, wanted, workspace):
     config = chosen(workspace, sentences)
     distill, learner = config.distill, config.learner
 
-    assert (distill.damping.rank, learner.epochs, learner.learned_at, distill.pool.weight) == wanted
+    assert (distill.damping.rank, learner.epochs, learner.learned_at, distill.pool.weight, distill.pool.rows) == wanted
 
 
 def test_a_large_table_of_long_answers_gets_fewer_epochs(workspace):
