@@ -63,7 +63,7 @@ from raft_ray.evaluate.learning_scores import domains_part, outcomes_part
 from raft_ray.evaluate.probes.earlier_probe import EarlierProbe
 from raft_ray.evaluate.probes.open_probe import open_texts
 from raft_ray.evaluate.probing import make_probes
-from raft_ray.evaluate.questions import Questions, load_questions, taught_table
+from raft_ray.evaluate.questions import Questions, load_questions, with_table
 from raft_ray.evaluate.subset import subset
 from raft_ray.generation.cache import CachedGenerate, Store
 from raft_ray.generation.named_models import generator_identity
@@ -195,7 +195,7 @@ def evaluate_models(
     """
     earlier = earlier or read_earlier_run(config, train or RowTable()).kept
     asked = replace(load_questions(config, test_rows), earlier=as_rows(subset(earlier.questions, EARLIER_QUESTIONS, 0)))
-    asked = replace(asked, table=taught_table(config.data, train, earlier.rows))
+    asked = with_table(config, asked, train, earlier.rows)
     if asked.unanswerable and not (config.eval.entailment_model or config.distill.refusal):
         _log.warning("unanswerable questions are not asked, since only eval.entailment_model can tell a refusal")
         asked = replace(asked, unanswerable=[])

@@ -16,6 +16,7 @@ from raft_ray.evaluate.declines import admits_ignorance, repeats_refusal
 from raft_ray.evaluate.grading import Grader, written_metric
 from raft_ray.evaluate.questions import Questions
 from raft_ray.evaluate.recitals import Recitals
+from raft_ray.evaluate.table_questions import original_rows
 from raft_ray.evaluate.text_scores import choose_text_score, score_responses
 from raft_ray.matching.options import Options, options_of
 from raft_ray.models.entailment import judged_together
@@ -53,7 +54,7 @@ class ResponseGrader:
             rules,
             Recitals(asked.table),
             config.distill.refusal,
-            text_score_for(config.eval, asked.recall or asked.domain),
+            text_score_for(config.eval, original_rows(asked.domain) or asked.domain),
         )
 
     def __call__(self, response: Answer, answers: Sequence[str], options: Options | None) -> bool:

@@ -11,7 +11,7 @@ Other fields (`question_id`) are passed over.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from raft_ray.config import Config, DataConfig, Teaches
@@ -42,6 +42,8 @@ OPEN_BOOK = "open book"
 TABLE_GROUP = "table"
 """The group of the questions that are rows of the user's data."""
 MOST_TURNS = 2
+RECALLED_ROWS = 30
+"""The rows that are asked as written beside a user's test. They are enough to show that a table was not learned."""
 MAX_TABLE_ROWS = 10_000
 """A larger table is not searched for the nearest row, since embedding it would take too long."""
 
@@ -77,7 +79,7 @@ class Questions:
     earlier: list[Row] = field(default_factory=list)
     """The test questions of the runs that this one continues (`run.earlier`)."""
     recall: list[Row] = field(default_factory=list)
-    """The training rows as they are written, if the domain's questions are new wordings of them."""
+    """Memorised rows as they are written, unless the domain's questions are these very rows."""
     unanswerable: list[Row] = field(default_factory=list)
     table: list[Row] = field(default_factory=list)
     """The rows of knowledge that were taught, which a model may recite and in which search looks for answers."""
@@ -143,6 +145,19 @@ def taught_table(config: DataConfig, train: RowTable | None, earlier: Sequence[T
     if config.teaches is Teaches.knowledge and train and len(train) + len(earlier) <= MAX_TABLE_ROWS:
         return [*train, *as_rows(earlier)]
     return []
+
+
+def with_table(config: Config, asked: Questions, train: RowTable | None, earlier: Sequence[TaughtRow]) -> Questions:
+    """Adds the rows of a memorised table to `asked`. Beside a user's own test, some are also asked as they are written.
+
+    A low score on that test does not tell hard questions from a table that was never learned.
+    """
+    asked = replace(asked, table=taught_table(config.data, train, earlier))
+    has_own_test = asked.domain and not (original_rows(asked.domain) or asked.choices)
+    if config.data.teaches is not Teaches.knowledge or not train or not has_own_test:
+        return asked
+    rows = [row for row in train.sample(RECALLED_ROWS) if not row.is_unanswerable]
+    return replace(asked, recall=subset(rows, config.eval.domain_rows, config.run.seed))
 
 
 def asked_questions(config: Config, questions: Questions) -> dict[str, set[str]]:

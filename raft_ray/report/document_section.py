@@ -51,7 +51,7 @@ def _scores(methods: Blocks) -> Figure:
 
 
 def _unlearned(run: Run, summary: Record) -> list[Example]:
-    """Returns the passages about which questions were missed. A user's own test names no passages."""
+    """Returns the passages about which questions were missed."""
     scores = run.evaluation.get(run.main)
     contexts = {line["answer"]: line["teacher_context"] for _, line in read_lines(run.folder / ROWS)}
     missed = defaultdict(list)

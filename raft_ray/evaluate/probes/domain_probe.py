@@ -1,4 +1,4 @@
-"""Asks the test questions, and the training rows as they are written if those questions reword them."""
+"""Asks the test questions, and memorised rows as they are written."""
 
 from dataclasses import dataclass
 from typing import Any, Self
@@ -10,7 +10,7 @@ from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, rec
 from raft_ray.evaluate.probing import Probe, Question
 from raft_ray.evaluate.questions import RECALL, TABLE_GROUP, Questions
 from raft_ray.evaluate.subset import subset
-from raft_ray.evaluate.table_questions import question_source
+from raft_ray.evaluate.table_questions import TrainedRow, question_source
 from raft_ray.generation.token_limits import highest_limit, next_limit
 from raft_ray.matching.options import Options, options_of
 from raft_ray.models.chat import Chat
@@ -79,7 +79,8 @@ class DomainProbe(Probe):
         graded = list(map(GradedResponse, asked.domain, texts, grades[grader.metric], strict=True))
         if asked.recall:
             recalled = zip(asked.recall, answers_to(answers, RECALL), strict=True)
-            parts["recall"] = recall_part([GradedResponse(row, one.text, one.grade) for row, one in recalled], graded)
+            written = [GradedResponse(row, one.text, one.grade) for row, one in recalled]
+            parts["recall"] = recall_part(written, [each for each in graded if isinstance(each.row, TrainedRow)])
         elif asked.are_trained:
             parts["recall"] = recall_part(graded, [])
         return parts | {"answers": subset(samples, self.config.eval.samples, self.config.run.seed)}

@@ -13,7 +13,9 @@ from raft_ray.config import EvalConfig, settings
 from raft_ray.config.scope import Scope
 from raft_ray.distill.selection import best, stops
 from raft_ray.errors import RaftError
-from raft_ray.evaluate.questions import load_questions
+from raft_ray.evaluate.answers import Answer, AnswerId
+from raft_ray.evaluate.probes.domain_probe import DomainProbe
+from raft_ray.evaluate.questions import RECALL, load_questions, with_table
 from raft_ray.evaluate.table_questions import original_rows, question_source, read_test_wordings, with_wordings
 from raft_ray.evaluate.validation import make_validation_set
 from raft_ray.generation.requests import Completion
@@ -82,6 +84,26 @@ def test_each_wording_is_a_question_and_a_row_without_one_is_asked_only_as_writt
     assert [[each["content"] for each in row.messages] for row in asked.unanswerable] == [["Be brief.", "b?"]]
     assert question_source(config, asked.domain) == {"source": "reworded", "n": 3, "rows": 2}
     assert with_wordings(worded, wordings) == worded
+
+
+def test_a_table_that_was_not_learned_is_found_beside_the_users_own_test():
+    Path("test.csv").write_text("question,answer\nWhich shelf has crate 10?,Shelf 70\n")
+    config = configured("data.teaches=knowledge", "data.test=test.csv", "distill.refusal=No idea.")
+    prepared = preflight(config)
+    asked = with_table(config, load_questions(config, prepared.test), prepared.train, [])
+    probe = DomainProbe.of(config, asked, models.load_chat(prepared.folder, config.model))
+    texts = dict.fromkeys(probe.questions({}), "No idea.") | {AnswerId(RECALL, 0): asked.recall[0].answer}
+    scores = probe.scores({key: Answer(text, grade=probe.grade(key, Answer(text))) for key, text in texts.items()})
+
+    assert (scores["questions"]["source"], scores["recall"]["n"], scores["recall"]["accuracy"]) == ("test", 30, 1 / 30)
+    assert [miss["prompt"] for miss in scores["recall"]["missed"]] == [row.prompt for row in asked.recall[1:]]
+
+
+def test_the_rows_of_a_skill_are_not_asked_as_written():
+    config = configured(*SKILL)
+    prepared = preflight(config)
+
+    assert with_table(config, load_questions(config, prepared.test), prepared.train, []).recall == []
 
 
 def test_a_damaged_line_of_the_wordings_is_named():
