@@ -3,6 +3,7 @@
     the rows' messages, kept or not ──┐                      ┌─ a row's answer, if the score is high
     free messages to the help page ───┼──> RowClassifier ────┼─ left out, if it is near the threshold
     keywords from both ───────────────┘                      └─ `distill.refusal`, if a free one's is low
+    a row's own question, if answers are long ─────────────────> that row's answer
     a row's question with another name in it ──────────────────> `distill.refusal`
 
 Both labels go to the same kind of message. A student whose refusals all look alike declines whatever is unfamiliar.
@@ -17,6 +18,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import nlargest
 from itertools import cycle, pairwise
+from statistics import fmean
 
 from raft_ray.config import Config
 from raft_ray.errors import DataError
@@ -52,6 +54,10 @@ REFUSALS_PER_ANSWER = 0.2
 """With about twice as many, a student declines a fifth of the answerable messages."""
 WHOLE_REFUSAL_EVERY = 4
 """One in this many refusals is trained to its end, since no other stream teaches its words."""
+LONG_ANSWER_WORDS = 50
+"""Beyond this mean length, the first tokens have too small a share of an answer's loss to tie it to its question."""
+OWN_QUESTION_SHARE = 0.2
+"""A row's own question is trained this often, as a share of the row's other messages."""
 MAX_KEYWORDS = 3
 KEYWORDS_PER_ROW = 16
 """The draws from each row's own question and answer. Every written message gives one."""
@@ -122,7 +128,7 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
         never_declined = set(about_rows)
         declined = unanswerable(synthesis, classifier, [text for text in texts if text not in never_declined])
         labels |= dict.fromkeys([*declined, *_with_other_names(synthesis, own)])
-    lines = list(filter(synthesis.fits, labelled_lines(synthesis, labels)))
+    lines = list(filter(synthesis.fits, [*labelled_lines(synthesis, labels), *_own_questions(synthesis)]))
     refused = sum(line["row"] is None for line in lines)
     return WrittenTexts(lines, f"{len(lines) - refused:,} messages get a row's answer, and {refused:,} the refusal")
 
@@ -146,6 +152,14 @@ def _answered(
     most = math.ceil(MAX_SHARE * sum(map(len, by_row.values())) / max(1, len(by_row)))
     for place, scored in by_row.items():
         yield from ((text, place) for _, text in nlargest(most, scored))
+
+
+def _own_questions(synthesis: Synthesis) -> list[Line]:
+    """Returns the rows' own questions as examples, or none if the answers are short."""
+    rows = askable_rows(synthesis)
+    if fmean(count_words(row.answer) for row in rows) <= LONG_ANSWER_WORDS:
+        return []
+    return [line | {"own": True} for line in labelled_lines(synthesis, {row.prompt: row.index for row in rows})]
 
 
 def _keywords(text: str, draw: random.Random) -> str:
@@ -225,7 +239,7 @@ def _deciding_tokens(synthesis: Synthesis, replies: Sequence[str]) -> dict[str, 
 
 
 def _select(config: Config, lines: list[Line]) -> list[Line]:
-    """Repeats the examples of a reply that has too few, and leaves out refusals beyond their share.
+    """Repeats the rows' own questions and the examples of a reply that has too few, and leaves out surplus refusals.
 
     A student rarely chooses a rare reply, and a writer that strays from the domain gives many refusals.
     """
@@ -233,14 +247,17 @@ def _select(config: Config, lines: list[Line]) -> list[Line]:
     answered = len(lines) - counts[None]
     mean = answered / max(1, len(counts.keys() - {None}))
 
-    def repeats(row: int | None) -> int:
+    def repeats(line: Line) -> int:
+        if line.get("own"):
+            return math.ceil(OWN_QUESTION_SHARE * mean)
+        row = line.get("row")
         wanted = REFUSALS_PER_ANSWER * answered if row is None else mean
         return min(MAX_REPEATS, max(1, round(wanted / counts[row])))
 
     refusals = [place for place, line in enumerate(lines) if line.get("row") is None]
     surplus = max(0, len(refusals) - math.ceil(REFUSALS_PER_ANSWER * answered)) if answered else 0
     left_out = set(random.Random(config.run.seed).sample(refusals, surplus))
-    return [line for place, line in enumerate(lines) if place not in left_out for _ in range(repeats(line.get("row")))]
+    return [line for place, line in enumerate(lines) if place not in left_out for _ in range(repeats(line))]
 
 
 POOL = StreamSource(

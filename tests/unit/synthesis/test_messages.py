@@ -116,6 +116,18 @@ def test_the_pool_labels_free_messages_with_a_row_or_the_refusal():
     assert not {"hello", "hiring", "price of the plan", "How much does the Studio plan cost?"} & pool.keys()
 
 
+def test_the_pool_repeats_the_own_questions_of_long_answers():
+    table = {question: f"{answer} {'Read on for more. ' * 15}".strip() for question, answer in FAQ.items()}
+    synthesis = written_faq(table=table)
+    trained = POOL.select(synthesis.config, synthesis.written["pool"])
+
+    for row, question in enumerate(table):
+        own = [line for line in trained if line["messages"][-1]["content"] == question]
+        assert len(own) > 1
+        assert {line["row"] for line in own} == {row}
+        assert own[0]["answer_tokens"] < 30
+
+
 def test_the_pool_trains_the_tokens_that_tell_a_reply_from_all_others():
     synthesis = written_faq()
     rows = encode_stream(POOL.stream(synthesis.config), synthesis, Path(), len(FAQ))
