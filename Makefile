@@ -66,7 +66,7 @@ endef
 .PHONY: help demo bench results docs api-test test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env cpu-env remove-other-build lock browser s3-server llama-cpp clean
 
 help:
-	@echo 'make demo         teach the example FAQ with the default and with SFT, ask it in the words of customers, and write the report'
+	@echo 'make demo         train on the example quotes with the default and with SFT, test both on new orders, and write the report'
 	@echo 'make bench        measure raft-ray and TRL in turn'
 	@echo 'make results      compare the methods on people'\''s own questions; DATA=FOLDER has the data sets'
 	@echo 'make docs         build the manual into build/site'
@@ -84,7 +84,7 @@ help:
 	@echo 'make env          only build .venv; DEVICE=cpu or DEVICE=gpu chooses the build'
 	@echo 'make clean        remove .venv, caches and builds; runs/ stays'
 
-DEMO := data.train=examples/faq.csv data.test=examples/faq_questions.csv "run.baselines=[sft]" run.dir=runs/demo
+DEMO := data.train=examples/quotes.csv data.test=examples/quotes_test.csv "run.baselines=[sft]" run.dir=runs/demo
 demo: env
 	$(BIN)/python -m raft_ray run auto $(DEMO) $(ARGS)
 
