@@ -1,6 +1,5 @@
 """Starts the teachers of a teacher actor: a transformers model, a vLLM engine or a server's client for each."""
 
-import math
 from dataclasses import replace
 from functools import partial
 
@@ -16,7 +15,6 @@ from raft_ray.models.loading import vocabulary_size
 from raft_ray.models.output_identity import output_identity
 from raft_ray.models.prompts import EncodedRows
 from raft_ray.planning.model_sizes import model_size
-from raft_ray.system.machine import GIB
 
 ENGINE_MEMORY = 0.8
 """The part of the actor's share of a GPU that an engine takes. The logits of whole prompts need the rest."""
@@ -54,14 +52,14 @@ def _engine(plan: TrainingPlan, folder: str, context: int, table: EncodedRows) -
     from actors.engine.vllm_engine import Engine
 
     teacher = plan.teacher
-    cache = model_size(plan, folder).cache_bytes(max(context, teacher.planned_tokens))
+    cache = model_size(plan, folder).engine_cache_gib(max(context, teacher.planned_tokens))
     resources = replace(
         plan.rollout,
         num_gpus=teacher.num_gpus,
         tensor_parallel=max(1, int(teacher.num_gpus)),
         threads=teacher.threads,
         timeout=teacher.timeout,
-        kv_cache_gib=math.ceil(11 * cache / GIB) / 10,
+        kv_cache_gib=cache,
         gpu_memory_utilization=ENGINE_MEMORY * min(1.0, teacher.num_gpus or 1.0),
     )
     engine = Engine(folder, plan.model, resources, context=context)

@@ -3,7 +3,6 @@
 driver: lm-eval's evaluator ── TaskModel ── batches of token ids ──> EngineActor
 """
 
-import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -24,7 +23,6 @@ from raft_ray.errors import ModelError
 from raft_ray.evaluate.task_model import Read, TaskModel, TaskRequest
 from raft_ray.evaluate.tasks import load_tasks, take_task
 from raft_ray.planning.model_sizes import model_size
-from raft_ray.system.machine import GIB
 
 MIN_CONTEXT = 4096
 """The engine's context, unless `model.context` is longer or the model reads less."""
@@ -41,7 +39,7 @@ def take_tasks(
     with suppress(ModelError):  # Not every model states its limit.
         context = max(context, min(MIN_CONTEXT, models.model_context(first, replace(config.model, context=None))))
     rollout = config.lone_engine
-    cache = math.ceil(1.1 * model_size(config, first).cache_bytes(context) / GIB)
+    cache = model_size(config, first).engine_cache_gib(context)
     rollout = replace(rollout, kv_cache_gib=max(rollout.kv_cache_gib, cache))
     arguments = PoolPlan(SELF, replace(config.model, context=context), first, 1, rollout), "evaluate", config.run.dir
     with process("EngineActor", EngineActor, arguments, sized_by(rollout), timeout_of(config, "rollout")) as actor:

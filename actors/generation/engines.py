@@ -12,7 +12,6 @@ Between their calls, the engines' processes compute the small models of their ca
 """
 
 import asyncio
-import math
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing, contextmanager, nullcontext, suppress
@@ -40,7 +39,6 @@ from raft_ray.models.probe import LogprobCheck, reference_probe
 from raft_ray.models.small_models import Host, hosted_by, share_gpu
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.system.announce import announce
-from raft_ray.system.machine import GIB
 from raft_ray.system.timeline import timed
 
 PING = 60.0
@@ -102,8 +100,8 @@ def plan_pool(config: Config, name: str) -> PoolPlan:
         if needed < model_context(folder, model):
             model = replace(model, context=needed)
     if not own.num_gpus:
-        cache = model_size(replace(config, model=model), folder).cache_bytes(model_context(folder, model))
-        own = replace(own, kv_cache_gib=max(own.kv_cache_gib, math.ceil(1.1 * cache / GIB)))
+        cache = model_size(replace(config, model=model), folder).engine_cache_gib(model_context(folder, model))
+        own = replace(own, kv_cache_gib=max(own.kv_cache_gib, cache))
     return PoolPlan(name, model, folder, section.actors, own)
 
 

@@ -3,6 +3,7 @@
 Building a model takes up to a second, and the preset `auto` plans dozens of layouts, so a process keeps the counts.
 """
 
+import math
 import os
 import re
 from collections import Counter
@@ -26,6 +27,7 @@ from raft_ray.models.loading import declared_dtype
 from raft_ray.models.quantised import saved_bytes
 from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.planning.live_memory import LiveTensors
+from raft_ray.system.machine import GIB
 
 NEEDS_VALUES = (RuntimeError, TypeError, ValueError, AttributeError)
 """The errors raised on the meta device by models that read tensor values."""
@@ -76,6 +78,10 @@ class ModelSize:
     def cache_bytes(self, tokens: int, gpus: int = 1) -> int:
         """Returns the bytes of the keys and values of `tokens` tokens on each GPU, if every layer has attention."""
         return 2 * self.layers * max(1, self.kv_heads // gpus) * self.head_width * tokens * self.itemsize
+
+    def engine_cache_gib(self, tokens: int) -> float:
+        """Returns the size of an engine's cache that holds `tokens` tokens, with a tenth more for vLLM's blocks."""
+        return math.ceil(11 * self.cache_bytes(tokens) / GIB) / 10
 
     def splits_over(self, gpus: int) -> bool:
         """Returns whether vLLM can split the attention heads and the MLPs evenly over `gpus` GPUs."""
