@@ -45,7 +45,7 @@ MIN_FURTHER_STEPS = 20
 """A model that is taught more has learned the form of the answers already."""
 MAX_EPOCHS = 20
 LEARNED_AT = 0.8
-LONG_ANSWER_EPOCHS = 40
+LONG_ANSWER_EPOCHS = 20
 LONG_ANSWER_STEPS = 1500
 """Long answers may take this many epochs, within this many steps. Their training ends once all are learned."""
 LONG_ANSWER_LEARNED_AT = 0.5

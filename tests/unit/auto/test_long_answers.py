@@ -18,7 +18,7 @@ def chosen(workspace, sentences, rows=30):
     return config
 
 
-@pytest.mark.parametrize(("sentences", "wanted"), [(2, (512, 14, 0.8, 1.0, 56)), (30, (768, 40, 0.5, 0.15, 16))])
+@pytest.mark.parametrize(("sentences", "wanted"), [(2, (512, 14, 0.8, 1.0, 56)), (30, (768, 20, 0.5, 0.15, 16))])
 def test_long_answers_get_a_higher_rank_more_epochs_and_a_lighter_pool(sentences, wanted, workspace):
     config = chosen(workspace, sentences)
     distill, learner = config.distill, config.learner
@@ -27,4 +27,4 @@ def test_long_answers_get_a_higher_rank_more_epochs_and_a_lighter_pool(sentences
 
 
 def test_a_large_table_of_long_answers_gets_fewer_epochs(workspace):
-    assert chosen(workspace, 30, rows=600).learner.epochs == 20
+    assert chosen(workspace, 30, rows=800).learner.epochs == 15
