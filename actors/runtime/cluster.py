@@ -235,9 +235,25 @@ def _start_local(**options: Any) -> None:
         if "AF_UNIX path length" in reason:
             fix = f"set RAY_TMPDIR to a folder with a shorter path than {folder}"
         raise RaftError(f"no local Ray has started ({reason}); {fix}") from error
-    if node := ray_worker._global_node:  # Its shutdown would give each process a second to heed SIGTERM.
-        end = node.kill_all_processes
-        node.kill_all_processes = lambda **options: end(**options | {"allow_graceful": False})
+    if node := ray_worker._global_node:
+        _end_without_sigterm(node)
+
+
+def _end_without_sigterm(node: Any) -> None:
+    """Makes the shutdown of a local Ray kill its processes at once, since they block SIGTERM.
+
+    A killed raylet leaves its agents, which would try for a minute to report its death, so they are killed too.
+    """
+    (raylet,) = node.all_processes[ray_constants.PROCESS_TYPE_RAYLET]
+    agents, end = psutil.Process(raylet.process.pid).children(), node.kill_all_processes
+
+    def kill(**options: Any) -> None:
+        end(**options | {"allow_graceful": False})
+        for agent in agents:
+            with suppress(psutil.NoSuchProcess):
+                agent.kill()
+
+    node.kill_all_processes = kill
 
 
 @contextmanager

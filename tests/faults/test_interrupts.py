@@ -115,5 +115,5 @@ def test_a_signal_to_every_process_of_the_job_leaves_a_checkpoint_and_no_process
     assert "interrupted; go on with --resume" in errors
     assert "--resume goes on from step 2" in output
     assert locate(config, tmp_path / "run").steps() == [2]
-    _, left = psutil.wait_procs(signalled, timeout=60)
+    _, left = psutil.wait_procs(signalled, timeout=30)
     assert [process.cmdline() for process in left if process.status() != psutil.STATUS_ZOMBIE] == []

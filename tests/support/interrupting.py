@@ -65,7 +65,7 @@ def interrupted(
     return drivers[0], started, errors
 
 
-def outliving(processes: list[psutil.Process], seconds: float = 60) -> list[psutil.Process]:
+def outliving(processes: list[psutil.Process], seconds: float = 30) -> list[psutil.Process]:
     """Those that still run after so long. One that has ended counts as gone also where its new parent, which may be
     this test process with its Ray, has not asked for its status."""
 
