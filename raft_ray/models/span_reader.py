@@ -52,7 +52,11 @@ class SpanReader:
 
     def read(self, asked: Sequence[ReaderInput]) -> list[AnswerSpan]:
         """Returns the likeliest answer for each question. No answer is in a heading."""
-        return computed(partial(_read, self._name), asked)
+        # Questions that were aimed at neighbouring sentences often come out the same.
+        inputs = [(question, heading, tuple(sentences)) for question, heading, sentences in asked]
+        distinct = list(dict.fromkeys(inputs))
+        spans = dict(zip(distinct, computed(partial(_read, self._name), distinct), strict=True))
+        return [spans[each] for each in inputs]
 
 
 @cache
