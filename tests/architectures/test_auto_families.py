@@ -18,6 +18,7 @@ from .families import FAMILIES, MANUAL, UNDAMPED, current_manual
 from .models import write_model
 
 SMALL = [
+    "eval.domain_max_new_tokens=4",  # A random model never ends an answer, and gets 16 times this room.
     *("learner.max_steps=2", "rollout.kv_cache_gib=0.125", "distill.target=gold", "distill.rewordings=0"),
     *("refine.entailment_model=null", "eval.entailment_model=null", "distill.neighbours.rows=0"),
     *("eval.general_rows=2", "eval.general_max_new_tokens=8", "eval.facts_rows=0", "run.trackers=[]"),

@@ -17,6 +17,7 @@ from raft_ray.data.taught_rows import read_taught
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 
 SMALL = [
+    "eval.domain_max_new_tokens=4",  # A random model never ends an answer, and gets 16 times this room.
     *("model.path=random:tiny", "model.dtype=float32", "learner.max_steps=3", "learner.checkpoint_every=2"),
     *("eval.ifeval_rows=0", "eval.general_rows=2", "eval.general_max_new_tokens=8", "rollout.kv_cache_gib=0.125"),
     *("eval.facts_rows=0", "distill.neighbours.rows=0", "learner.lr=1e-3"),
