@@ -52,7 +52,7 @@ class SpanReader:
 
     def read(self, asked: Sequence[ReaderInput]) -> list[AnswerSpan]:
         """Returns the likeliest answer for each question. No answer is in a heading."""
-        # Questions that were aimed at neighbouring sentences often come out the same.
+        # Questions that were aimed at neighbouring sentences can come out the same, and are read once.
         inputs = [(question, heading, tuple(sentences)) for question, heading, sentences in asked]
         distinct = list(dict.fromkeys(inputs))
         spans = dict(zip(distinct, computed(partial(_read, self._name), distinct), strict=True))
