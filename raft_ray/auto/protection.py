@@ -36,21 +36,18 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
     stored answers. Where damping cannot work, it rehearses more general prompts.
 
     Solutions of problems are not damped. A damped update changes the table's own kind of text the most, and there that
-    is the arithmetic which the model must keep. They train a LoRA adapter instead.
+    is the arithmetic which the model must keep. They train a LoRA adapter instead, with or without rehearsal.
     """
     config, distill = chooser.config, chooser.config.distill
-    if not profile.rows or not (distill.rehearsal.rows or "distill.rehearsal.rows" in config.run.auto):
+    if not profile.rows:
         return
-    if (config.refine.solve or profile.lacks_answers) and not distill.damping.rank:
-        if not models.split(profile.folder)[1]:
-            chooser.propose({"learner.lora.rank": SOLUTION_RANK}, "Solutions train an adapter, and are not damped")
-    elif obstacle := _damping_obstacle(config.learner, profile):
-        reason = f"Updates are not damped, so more facts may be lost ({obstacle})"
-        chooser.propose({"distill.damping.rank": 0}, reason, matters=True)
-    else:
-        memorised = profile.rows if profile.teaches is Teaches.knowledge else 0
-        rank = damping_rank(MAX_RANK if has_long_answers(profile) else memorised, profile.mlp_width)
-        chooser.propose({"distill.damping.rank": rank}, "Updates avoid the directions that other text uses")
+    trains_solutions = (config.refine.solve or profile.lacks_answers) and not distill.damping.rank
+    if trains_solutions and not models.split(profile.folder)[1]:
+        chooser.propose({"learner.lora.rank": SOLUTION_RANK}, "Solutions train an adapter, and are not damped")
+    if not (distill.rehearsal.rows or "distill.rehearsal.rows" in config.run.auto):
+        return
+    if not trains_solutions:
+        _choose_damping(chooser, profile)
     share = min(1.0, max(MIN_WEIGHT_SHARE, SHORT_TOKENS / max(1, profile.train.usual_answer)))
     if distill.pool.rows:
         share = max(share, POOL_WEIGHT_SHARE * distill.pool.weight**0.5)
@@ -95,6 +92,15 @@ def damping_rank(memorised_rows: int, width: int) -> int:
         ([512, 768, 1024], 768)
     """
     return min(max(MIN_RANK, RANK_STEP * math.ceil(memorised_rows / RANK_STEP)), MAX_RANK, width // 2)
+
+
+def _choose_damping(chooser: Chooser, profile: InputProfile) -> None:
+    if obstacle := _damping_obstacle(chooser.config.learner, profile):
+        reason = f"Updates are not damped, so more facts may be lost ({obstacle})"
+        return chooser.propose({"distill.damping.rank": 0}, reason, matters=True)
+    memorised = profile.rows if profile.teaches is Teaches.knowledge else 0
+    rank = damping_rank(MAX_RANK if has_long_answers(profile) else memorised, profile.mlp_width)
+    chooser.propose({"distill.damping.rank": rank}, "Updates avoid the directions that other text uses")
 
 
 def _choose_for_damping(chooser: Chooser, profile: InputProfile, share: float) -> None:

@@ -45,8 +45,9 @@ def work_lines(config: Config, tables: RunTables) -> list[str]:
     chats = len(rows.chat_starts(config.data))
     steps = RowOrder(chats, learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
     most = "up to " if learner.learned_at or config.eval.patience else ""
-    lines.append(f"The run trains {len(rows):,} rows in {most}{steps:,} steps")
     trained = min(len(rows) * learner.epochs, steps * learner.global_batch_size * len(rows) // chats)
+    share = f"{trained:,} of " if trained < len(rows) else ""
+    lines.append(f"The run trains {share}{len(rows):,} rows in {most}{steps:,} steps")
     texts = {name: count for name, count in _texts(config, rows, steps, trained).items() if count}
     if not texts:
         return [*lines, "No text is written for the training"]

@@ -145,6 +145,13 @@ def test_solutions_train_an_adapter_in_small_steps_and_a_domain_set_in_prose_is_
     assert prose.distill.damping.rank > prose.learner.lora.rank == 0
 
 
+def test_solutions_keep_their_adapter_and_its_rate_without_rehearsal():
+    config, _ = chosen(None, None, *QUOTES, "distill.rehearsal.rows=0")
+
+    assert (config.learner.lora.rank, config.learner.lr, config.learner.measure_lr) == (16, 1.5e-4, False)
+    assert not config.distill.neighbours.rows
+
+
 @pytest.mark.parametrize("key", ["distill.damping.rank=8", "learner.lora.rank=0"])
 def test_a_user_who_trains_solutions_in_another_way_gets_a_measured_rate(key):
     config, _ = chosen(None, None, *QUOTES, key)

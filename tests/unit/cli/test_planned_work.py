@@ -50,6 +50,12 @@ def test_doctor_plans_every_gpu_of_a_described_machine(invoke):
     assert "About 240 texts are written for the training: 40 rewrites, 80 fused answers, 120 rollouts" in lines
 
 
+def test_a_training_that_ends_within_its_first_epoch_counts_the_rows_that_it_reaches(invoke):
+    result = invoke("show-config", "sft", *KEYS, "learner.global_batch_size=4", "learner.max_steps=3")
+
+    assert "The run trains 12 of 40 rows in 3 steps" in result.stderr
+
+
 def test_show_config_prints_the_config_for_a_described_machine(invoke):
     result = invoke("show-config", "auto", *KEYS, "data.teaches=knowledge", "--gpus", "1xT4")
     Path("mine.yaml").write_text(result.stdout)
