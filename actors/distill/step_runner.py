@@ -18,6 +18,7 @@ import torch
 
 from actors.distill.gpu_room import gpu_room
 from actors.distill.ranks import Ranks
+from actors.runtime.freed_memory import release_if_short
 from raft_ray.config import Graphs, TrainingPlan
 from raft_ray.config.streams import Stream
 from raft_ray.distill.balancers import Balancer, EmaBalancer
@@ -30,8 +31,8 @@ from raft_ray.models.graphed_trees import GraphedTrees
 from raft_ray.models.locations import teacher_folder
 from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.planning.graph_room import GraphRoom, plan_graph_room
-from raft_ray.system.machine import GIB, this_machine
+from raft_ray.planning.graph_room import SAFE_SHARE, GraphRoom, plan_graph_room
+from raft_ray.system.machine import GIB, memory, this_machine
 
 SHRINK = 0.7
 """After a step has run out of memory, the room is this share of what that step was expected to need."""
@@ -137,6 +138,8 @@ class StepRunner:
                     reduce=reduce,
                     on_gradients=updating,
                 )
+                if self.passes is None:
+                    release_if_short()
                 return Step(losses, batches)
             except torch.OutOfMemoryError as error:
                 if self.passes is None:
@@ -237,4 +240,5 @@ class StepRunner:
 
         Planning takes seconds, so it is deferred to the first step that has several micro-batches.
         """
-        return plan_graph_room(self._plan, self._folder, teacher_folder(self._plan, self._folder), this_machine())
+        room = plan_graph_room(self._plan, self._folder, teacher_folder(self._plan, self._folder), this_machine())
+        return replace(room, spare=min(room.spare, SAFE_SHARE * memory()[1]))  # The plan knows no other programs.

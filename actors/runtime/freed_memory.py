@@ -8,6 +8,10 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from raft_ray.system.machine import memory
+
+SHORT_SHARE = 0.25
+"""Memory is short if less than this share of it is free."""
 LONG_SECONDS = 5.0
 """Beside work that takes this long, touching its pages anew costs little."""
 
@@ -16,6 +20,13 @@ def release_freed_memory() -> None:
     """Returns the free pages of this process's heap to the system. It does nothing without glibc."""
     if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
         trim(0)
+
+
+def release_if_short() -> None:
+    """Releases the freed memory if the machine is short of it, since the role whose turn comes next may need it."""
+    total, free = memory()
+    if free < SHORT_SHARE * total:
+        release_freed_memory()
 
 
 @contextmanager

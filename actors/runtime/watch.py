@@ -206,7 +206,7 @@ class Watch:
 
 def _note(last: dict[str, Any] | None) -> str:
     if last is None:
-        return "engines and learners start"
+        return "the actors start, and prepare the first step"
     note = f"sft {last['sft_loss']:.3f}"
     if last.get("kl_loss") is not None:
         note += f"  kl {last['kl_loss']:.3f}  λ {last['lambda']:.2f}"

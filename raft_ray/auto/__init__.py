@@ -89,7 +89,7 @@ def choose_settings(
 
     chooser = Chooser(config, compares=compares)
     if not chooses_recipe(config.run):
-        _fit_method(chooser, scope, machine or usable_machine(), tables)
+        _fit_method(chooser, scope, machine or usable_machine(config), tables)
         config.run.auto = []
         return chooser.lines
     if scope is not Scope.EVALUATE:
@@ -109,7 +109,7 @@ def choose_settings(
     # A layout must suit the whole recipe, whose batch size must in turn suit the number of learners.
     draft = Chooser(deepcopy(config), compares=compares)
     choose_batches(draft, profile)
-    machine = machine or usable_machine()
+    machine = machine or usable_machine(config)
     choose_placement(chooser, profile, machine, scope, suggests_model=suggests_model, planned=draft.config)
     choose_first_base(chooser)
     choose_fuser(chooser, profile, machine, scope)

@@ -8,6 +8,7 @@ the training is validated.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
 OWN_PREFIX = "own_"
 """Precedes the name of a user's stream, whose file and metrics then cannot replace those of the run."""
+_LOOPBACK_URL = re.compile(r"(?i)https?://(?:[^/]*@)?(?:localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])(?:[:/#]|$)")
 
 
 def is_url(name: str | None) -> bool:
@@ -52,6 +54,11 @@ class Teacher:
     @property
     def is_served(self) -> bool:
         return is_url(self.path)
+
+    @property
+    def is_served_here(self) -> bool:
+        """Whether its server has an address of this machine alone."""
+        return bool(self.path and _LOOPBACK_URL.match(self.path))
 
 
 @dataclass(frozen=True, kw_only=True)

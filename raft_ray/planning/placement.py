@@ -24,7 +24,7 @@ from raft_ray.planning.working_memory import learner_workspace
 from raft_ray.planning.workload import InputProfile
 from raft_ray.system.gpu_driver import gpu_build_advice
 from raft_ray.system.hub import split_revision
-from raft_ray.system.machine import GIB, Machine, has_cpu_vllm, held_gpu_memory, this_machine
+from raft_ray.system.machine import GIB, Machine, has_cpu_vllm, held_gpu_memory, memory_beside_others, this_machine
 
 CPU_STALENESS = 3
 QUICK_STALENESS = 7
@@ -51,9 +51,15 @@ _SHORT_EVALUATION = {
 }
 
 
-def usable_machine() -> Machine:
-    """Returns this machine with the GPU memory that is in use, or without GPUs if vLLM is the build for CPUs."""
+def usable_machine(config: Config | None = None) -> Machine:
+    """Returns this machine with the GPU memory that is in use, or without GPUs if vLLM is the build for CPUs.
+
+    If a teacher of `config` is served on this machine, the main memory is what other programs leave. Otherwise it is
+    the whole, so that a command chooses the same values each time.
+    """
     machine = this_machine()
+    if config and any(teacher.is_served_here for teacher in config.plan.teachers):
+        machine = replace(machine, memory=memory_beside_others())
     if has_cpu_vllm() or not machine.gpus:
         return Machine(machine.memory)
     return replace(machine, held=held_gpu_memory())
@@ -262,6 +268,7 @@ def _place_on_cpus(chooser: Chooser, search: LayoutSearch) -> None:
         f"usable; take a model of less than {usable.memory / needed:.0%} of this size, or a larger machine"
     )
     _apply(chooser, ("This training comes closest", allowed[-1][1]))
+    _fit_micro_batches(chooser, folder, 0)
 
 
 def _fit_micro_batches(chooser: Chooser, folder: str, room: int) -> None:

@@ -122,6 +122,14 @@ def memory() -> tuple[int, int]:
     return min(most), min(free)
 
 
+def memory_beside_others() -> int:
+    """Returns the bytes of main memory that other programs leave to this process and to those that it starts."""
+    import psutil
+
+    total, free = memory()
+    return min(total, free + int(psutil.Process().memory_full_info().uss))
+
+
 def _limits() -> Iterator[tuple[int, int]]:
     """Yields the memory limit and the free bytes of each cgroup that contains this process."""
     lines = _OWN_GROUPS.read_text().splitlines() if _OWN_GROUPS.exists() else []

@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from released import FOLDER
@@ -16,6 +17,7 @@ from raft_ray.config.resume import keep_earlier_values
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
 from raft_ray.models.entailment import MULTILINGUAL_MODEL
+from raft_ray.planning import placement
 from raft_ray.system.machine import GIB, Machine
 
 pytestmark = pytest.mark.usefixtures("workspace")
@@ -345,3 +347,28 @@ def test_tables_with_answers_of_similar_lengths_rehearse_the_same_answers():
     }
 
     assert limits == {32, 64, 128}
+
+
+@pytest.mark.parametrize(
+    ("key", "is_here"),
+    [
+        ("teacher.path=http://localhost:8000/v1", True),
+        ("teacher.path=HTTP://127.0.0.1/v1#large", True),
+        ("teacher.path='http://[::1]:8000/v1'", True),
+        ("teacher.path=https://localhost.example/v1", False),
+        ("teacher.path=localhost", False),
+    ],
+)
+def test_the_memory_of_a_teachers_server_on_this_machine_is_not_planned_with(monkeypatch, key, is_here):
+    monkeypatch.setattr(placement, "this_machine", lambda: Machine(24 * GIB))
+    monkeypatch.setattr("raft_ray.system.machine.memory", lambda: (24 * GIB, 12 * GIB))
+    monkeypatch.setattr("psutil.Process.memory_full_info", lambda _: SimpleNamespace(uss=GIB))
+
+    assert placement.usable_machine(settings.load("auto", [key])).memory == (13 if is_here else 24) * GIB
+
+
+def test_a_training_that_is_short_of_memory_gets_the_smallest_passes(three_billion):
+    config, told = chosen(FACTS, three_billion, machine=Machine(8 * GIB))
+
+    assert "memory is short" in told
+    assert config.learner.max_tokens_per_microbatch == placement.MIN_MICRO_BATCH
