@@ -53,7 +53,7 @@ PER_TOKEN = "ms per generated token"
 
 
 @contextmanager
-def served(config: Config) -> Iterator[str]:
+def served(config: Config, top_k: int = max(TOP_KS), cache_gib: float = 0.5) -> Iterator[str]:
     """Serves the teacher on loopback during the block, and yields its URL."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
@@ -65,9 +65,11 @@ def served(config: Config) -> Iterator[str]:
         models.weights_folder(str(config.teacher.path), config.model),
     ]
     command += ["--host", "127.0.0.1", "--port", str(port), "--dtype", config.model.dtype, "--enforce-eager"]
-    command += ["--max-logprobs", str(max(TOP_KS)), "--max-model-len", str(config.model.context)]
-    command += ["--kv-cache-memory-bytes", str(2**30), "--distributed-executor-backend", "uni"]
+    command += ["--max-logprobs", str(top_k), "--max-model-len", str(config.model.context)]
+    command += ["--kv-cache-memory-bytes", str(round(cache_gib * 2**30)), "--distributed-executor-backend", "uni"]
+    command += ["--max-num-batched-tokens", str(config.model.context), "--max-num-seqs", "64"]
     variables = os.environ | {"VLLM_CPU_OMP_THREADS_BIND": "nobind", "TORCH_COMPILE_DISABLE": "1"}
+    variables["VLLM_ENABLE_V1_MULTIPROCESSING"] = "0"  # The worker then needs no process of its own.
     with subprocess.Popen(command, env=variables, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
         try:
             Retrying(stop=stop_after_delay(600), wait=wait_fixed(1))(httpx2.get, f"http://127.0.0.1:{port}/health")
