@@ -82,36 +82,34 @@ def _doubled(run: Run, key: str) -> str:
 
 
 def _fit(run: Run) -> str | None:
-    losses = _series(run, "sft_loss")
+    has_answers = any(_series(run, "sft_loss"))  # Prompts without answers have a cross-entropy of 0.
+    name, losses = ("cross-entropy", _series(run, "sft_loss")) if has_answers else ("KL", _series(run, "kl_loss"))
     if len(losses) < 2:
         return None
     fifth = max(1, len(losses) // 5)
     before, last = fmean(losses[-2 * fifth : -fifth]), fmean(losses[-fifth:])
-    loss = format_number(last, 2)
+    loss, is_fitted = format_number(last, 2), has_answers and last < FITTED_LOSS
     chosen = at(run.evaluation[run.main], "weights_of") or len(losses)
-    if run.setting("data.teaches") == "skill" and (last < FITTED_LOSS or chosen < len(losses)):
+    if has_answers and run.setting("data.teaches") == "skill" and (is_fitted or chosen < len(losses)):
         return (
             f"More training would only memorise the rows (cross-entropy {loss}); add more varied rows, or set "
             "data.teaches=knowledge if their answers cannot be worked out from the questions."
         )
-    if last < FITTED_LOSS:
+    if is_fitted:
         return (
             f"The training rows are learned (cross-entropy {loss}), but little of that reaches the test questions; "
             "check that the rows contain what the test asks for, and add rows that ask for it in other words."
         )
     key = "learner.max_steps" if run.setting("learner.max_steps") == len(losses) else "learner.epochs"
     if len(losses) < TREND_STEPS:
-        return (
-            f"The cross-entropy is {loss} after {len(losses)} steps, too few to show a trend; try {_doubled(run, key)}."
-        )
+        return f"The {name} is {loss} after {len(losses)} steps, too few to show a trend; try {_doubled(run, key)}."
     if last < STILL_FALLING * before:
         return (
-            f"The cross-entropy was still falling at the end ({format_number(before, 2)} to {loss}); try "
-            f"{_doubled(run, key)}."
+            f"The {name} was still falling at the end ({format_number(before, 2)} to {loss}); try {_doubled(run, key)}."
         )
     if last > fmean(losses[:fifth]):
-        return f"The cross-entropy rose to {loss}; try a lower learner.lr."
-    return f"The cross-entropy levelled off at {loss}, so the rows are not learned; try {_doubled(run, 'learner.lr')}."
+        return f"The {name} rose to {loss}; try a lower learner.lr."
+    return f"The {name} levelled off at {loss}, so the rows are not learned; try {_doubled(run, 'learner.lr')}."
 
 
 def _cut_answers(run: Run) -> str | None:
@@ -126,7 +124,9 @@ def _low_mass(run: Run) -> str | None:
     masses = _series(run, "student_mass")
     if not masses or (mass := fmean(masses[len(masses) // 2 :])) >= LOW_MASS:
         return None
+    has_bucket = run.setting("distill.tail_bucket")
+    fix = f"{'' if has_bucket else 'distill.tail_bucket=true or '}{_doubled(run, 'distill.top_k')}"
     return (
         f"Only {format_percent(mass)} of the student's probability lies on the teacher's top tokens (student_mass), "
-        f"and the KL does not see the rest; try {_doubled(run, 'distill.top_k')}."
+        f"and the KL does not tell the other tokens apart; try {fix}."
     )

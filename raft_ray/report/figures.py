@@ -108,7 +108,7 @@ def _mass(run: Run) -> Figure | None:
         Series(name, css, [row["step"] for row in rows], [row.get(f"{name}_mass") for row in rows])
         for name, css in (("teacher", "s-first"), ("student", "s-second"))
     ]
-    note = f"Probability on the teacher's top {run.setting('distill.top_k') or 'K'} tokens, {method_label(run.main)}."
+    note = f"Probability on the teacher's top K tokens, {method_label(run.main)}."
     return line_chart(lines, label="Mass on the teacher's set", note=note, form=lambda value: f"{100 * value:.4g}%")
 
 

@@ -7,6 +7,8 @@ instructions and evaluations during training are omitted instead, since not ever
 from pathlib import Path
 from typing import Any
 
+from raft_ray.config.streams import Divergence
+from raft_ray.config.training_plan import is_url
 from raft_ray.documents.store import SUMMARY as DOCUMENTS
 from raft_ray.evaluate.comparison import measured
 from raft_ray.evaluate.measures import Direction, Measure, Shown, explanations, measures_in
@@ -134,11 +136,8 @@ def facts(run: Run) -> dict[str, Any]:
         found["Teacher"] = set_to("teacher.path")
     if run.reference:
         found["Teacher follows the reference"] = run.reference.describe()
-    balance = set_to("distill.balance")
     if run.config and any(row.get("kl_loss") is not None for row in rows):
-        weight = {"fixed": f"λ = {set_to('distill.fixed_lambda')}", "ema": "λ by moving averages"}
-        told = weight.get(balance, f"λ by {balance}")
-        found["Distillation"] = f"T = {set_to('distill.temperature')}, K = {set_to('distill.top_k')}, {told}"
+        found["Distillation"] = _distillation(run)
         found["Staleness, at most"] = set_to("sync.max_staleness")
     if run.config and any(row.get(key) is not None for row in rows for key in ("rehearsal_kl", "rehearsal_ce")):
         every = run.setting("distill.rehearsal.every") or 1
@@ -146,6 +145,23 @@ def facts(run: Run) -> dict[str, Any]:
         per_step = f"{prompts} prompt{'' if prompts == 1 else 's'} per {'step' if every == 1 else f'{every} steps'}"
         found["Rehearsal"] = f"{per_step}, w = {set_to('distill.rehearsal.weight')}"
     return found | {"Last written": run.written}
+
+
+def _distillation(run: Run) -> str:
+    """Describes the KL that was trained. A server may lower K, and prompts without answers fix λ."""
+    weights = {row.get("lambda") for row in run.metrics[run.main]}
+    balance, fixed = run.setting("distill.balance"), run.setting("distill.fixed_lambda")
+    weight = f"λ by {'moving averages' if balance == 'ema' else balance}"
+    if balance == "fixed" or weights == {fixed}:
+        weight = f"λ = {fixed}"
+    divergence = run.setting("distill.divergence") or Divergence.forward
+    if divergence == Divergence.sampled:
+        return f"{weight}, divergence: {divergence}"
+    top_k = f"K {'≤' if is_url(run.setting('teacher.path')) else '='} {run.setting('distill.top_k')}"
+    parts = [f"T = {run.setting('distill.temperature')}", top_k, weight]
+    parts += [f"divergence: {divergence}"] * (divergence != Divergence.forward)
+    parts += ["with a bucket for the tail"] * bool(run.setting("distill.tail_bucket"))
+    return ", ".join(parts)
 
 
 def _verdict(run: Run) -> list[Part]:

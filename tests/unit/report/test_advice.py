@@ -28,6 +28,7 @@ def advice(losses=(5, 4, 3, 2, 1), accuracy=0.3, sft=0.3, mass=0.99, cut=0.0, fo
         ({"losses": (3, 4, 4, 5, 5)}, "a lower learner.lr"),
         ({"losses": (3, 2, 1, 0.5, 0.01)}, "in other words"),
         ({"mass": 0.5}, "distill.top_k=128"),
+        ({"mass": 0.5}, "distill.tail_bucket=true"),
         ({"cut": 0.5}, "eval.domain_max_new_tokens=64"),
         ({"followed": 0.2}, "teacher.reference=auto"),
     ],
@@ -35,6 +36,16 @@ def advice(losses=(5, 4, 3, 2, 1), accuracy=0.3, sft=0.3, mass=0.99, cut=0.0, fo
 def test_each_symptom_names_its_setting(symptom, setting):
     assert setting in advice(**symptom)
     assert setting not in advice()
+
+
+def test_prompts_without_answers_are_advised_by_their_kl():
+    metrics = {"raft": [{"sft_loss": 0.0, "kl_loss": 1 / step} for step in range(1, 26)]}
+    blocks = {"base": {"domain": {"accuracy": 0.3}}, "raft": {"domain": {"accuracy": 0.38}}}
+    config = CONFIG | {"data": {"teaches": "skill"}}
+
+    (line,) = advise(Run(Path(), "raft", config, metrics, evaluation=blocks))
+
+    assert line == "The KL was still falling at the end (0.056 to 0.044); try learner.epochs=6."
 
 
 def test_only_a_run_that_gained_little_or_trails_sft_is_advised():

@@ -11,6 +11,8 @@ from page import Page
 from report_fixture import edit_evaluation, open_turn, report, write_open, write_refined, write_run
 
 from raft_ray.errors import RaftError
+from raft_ray.report.inputs import Run
+from raft_ray.report.page import facts
 
 HEADINGS = [
     "Verdict",
@@ -47,6 +49,29 @@ def test_it_says_what_was_trained_on_what(page: Page) -> None:
     ):
         assert text in head
     assert list(page.sections)[1:] == HEADINGS
+
+
+@pytest.mark.parametrize(
+    ("distill", "teacher", "weights", "said"),
+    [
+        ({}, None, (0.2, 0.3), "T = 1.5, K = 512, λ by moving averages"),
+        ({}, "http://localhost:8000/v1", (1.0, 1.0), "T = 1.5, K ≤ 512, λ = 1.0"),
+        (
+            {"divergence": "reverse", "tail_bucket": True},
+            "./large",
+            (1.0, 1.0),
+            "T = 1.5, K = 512, λ = 1.0, divergence: reverse, with a bucket for the tail",
+        ),
+        ({"divergence": "sampled"}, "./large", (0.2, 0.3), "λ by moving averages, divergence: sampled"),
+    ],
+)
+def test_the_header_describes_the_distillation_that_was_trained(distill, teacher, weights, said):
+    distill = {"temperature": 1.5, "top_k": 512, "balance": "ema", "fixed_lambda": 1.0} | distill
+    metrics = {"raft": [{"kl_loss": 0.5, "lambda": weight} for weight in weights]}
+
+    assert (
+        facts(Run(Path(), "raft", {"distill": distill, "teacher": {"path": teacher}}, metrics))["Distillation"] == said
+    )
 
 
 def test_the_verdict_is_computed_from_the_evaluation(page: Page) -> None:
