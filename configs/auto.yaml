@@ -28,6 +28,7 @@ run:
     - distill.method
     - distill.balance
     - distill.fixed_lambda
+    - distill.tail_bucket
     - distill.rewordings
     - distill.pool.rows
     - distill.pool.count

@@ -82,6 +82,7 @@ def choose_settings(
         choose_no_sampling,
         choose_rate,
         choose_solving,
+        choose_tail_bucket,
         choose_target,
         choose_teaching,
     )
@@ -105,6 +106,7 @@ def choose_settings(
     choose_no_sampling(chooser, profile)
     choose_protection(chooser, profile)
     choose_context_teacher(chooser, profile)
+    choose_tail_bucket(chooser, profile)
     choose_limits(chooser, profile)
     # A layout must suit the whole recipe, whose batch size must in turn suit the number of learners.
     draft = Chooser(deepcopy(config), compares=compares)

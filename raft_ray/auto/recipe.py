@@ -7,7 +7,7 @@ from operator import attrgetter
 from raft_ray.auto.measurement import choose_validation_steps
 from raft_ray.auto.people import choose_messages
 from raft_ray.auto.protection import has_long_answers
-from raft_ray.config import Config, DomainMetric, Method, RehearsalKind, ShowReference, Target, Teaches
+from raft_ray.config import Config, Divergence, DomainMetric, Method, RehearsalKind, ShowReference, Target, Teaches
 from raft_ray.config.choices import Chooser
 from raft_ray.config.common import SMALL_MODEL
 from raft_ray.config.method import BUILTIN
@@ -235,6 +235,15 @@ def choose_context_teacher(chooser: Chooser, profile: InputProfile) -> None:
         chooser.propose(
             {"distill.off_policy": True}, "It scores each answer once, so a passage is read only a few times"
         )
+
+
+def choose_tail_bucket(chooser: Chooser, profile: InputProfile) -> None:
+    """Proposes a bucket for the tokens outside the teacher's top K, if the divergence is the rows' only loss.
+
+    Neither a renormalised divergence nor a cross-entropy would then stop the student from moving to those tokens.
+    """
+    if profile.lacks_answers and chooser.config.distill.divergence is not Divergence.sampled:
+        chooser.propose({"distill.tail_bucket": True}, "Without answers, only the KL holds unlikely tokens down")
 
 
 def rewrite_tokens(answer: int) -> float:

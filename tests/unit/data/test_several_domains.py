@@ -107,6 +107,23 @@ def test_auto_distils_prompts_alone_into_an_adapter_and_rehearses(tiny_model):
 
 
 @pytest.mark.parametrize(
+    ("keys", "has_bucket"),
+    [
+        (["data.train=prompts.jsonl"], True),
+        (["data.train=prompts.jsonl", "distill.divergence=reverse"], True),
+        (["data.train=prompts.jsonl", "distill.divergence=sampled"], False),
+        (["data.train=prompts.jsonl", "distill.tail_bucket=false"], False),
+        (["data.train=sums.jsonl"], False),
+    ],
+)
+def test_auto_holds_the_tail_down_where_the_divergence_is_the_only_loss(tiny_model, keys, has_bucket):
+    config = settings.load("auto", ["model.path=random:tiny", f"teacher.path={tiny_model}", *keys])
+    choose_settings(config)
+
+    assert config.plan.table.tail_bucket == has_bucket
+
+
+@pytest.mark.parametrize(
     ("teacher", "keys", "fuser"),
     [(DEFAULT_MODEL, [], "teacher"), (DEFAULT_MODEL, ["refine.fuser=none"], "none"), ("null", [], "none")],
 )
