@@ -29,7 +29,7 @@ from actors.runtime.cpu_settings import cpu_environment
 from raft_ray import api
 from raft_ray.config import Config, settings
 from raft_ray.data import read_table
-from raft_ray.maths.stats import mcnemar
+from raft_ray.maths.stats import paired
 from raft_ray.storage.json_files import write_lines
 
 STUDENT = "HuggingFaceTB/SmolLM2-360M-Instruct"
@@ -62,15 +62,14 @@ def trained_figures(run_dir: Path, writing_minutes: float = 0.0) -> Figures:
     """Returns a run's results beside its base. Its time includes the writing of its rows."""
     evaluation, steps = api.RunResult(run_dir).evaluation, steps_of(run_dir)
     base, own = (evaluation["methods"][name]["domain"]["correct"] for name in ("base", evaluation["main"]))
-    gained = sum(after and not before for before, after in zip(base, own, strict=True))
-    lost = gained - sum(own) + sum(base)
+    change = paired([own], [base])
     return {
         "questions": len(own),
         "right": sum(own),
         "right before": sum(base),
-        "gained": gained,
-        "lost": lost,
-        "p": mcnemar(gained, lost),
+        "gained": change.only_a,
+        "lost": change.only_b,
+        "p": change.p,
         "prompts": sum(step["rows"] for step in steps),
         "minutes": writing_minutes + sum(step["seconds"]["total"] for step in steps) / 60,
     }
